@@ -35,13 +35,16 @@ pub enum Set {
     Variants,
     /// The shape on which the peers are timed with every distribution.
     Distributions,
+    /// The column kernel: selections along a middle axis, and short rows with 64-bit keys or a mask. Each
+    /// shape has its own inner size and options.
+    Columns,
 }
 
 impl Set {
     /// Returns the shapes in this set.
     #[must_use]
-    pub const fn shapes(self) -> &'static [Shape] {
-        match self {
+    pub fn shapes(self) -> Vec<Shape> {
+        let shapes = match self {
             Self::Quick => QUICK,
             Self::Peers => PEERS,
             Self::Attention => ATTENTION,
@@ -56,7 +59,33 @@ impl Set {
             Self::K => K,
             Self::Variants => VARIANTS,
             Self::Distributions => DISTRIBUTIONS,
-        }
+            Self::Columns => &COLUMN_CALLS.map(|call| call.shape),
+        };
+        shapes.to_vec()
+    }
+}
+
+/// A shape of [`Set::Columns`], with the settings that other sets take from the command line.
+#[derive(Clone, Copy, Debug)]
+pub struct ColumnCall {
+    /// The key type and the dimensions.
+    pub shape: Shape,
+    /// The number of adjacent columns, as in `--inner`.
+    pub inner: usize,
+    /// Whether the call has the option `mask`.
+    pub has_mask: bool,
+}
+
+impl ColumnCall {
+    /// Returns the call with the dimensions of `shape`. The key type may differ, because `--dtype` replaces it.
+    #[must_use]
+    pub fn for_shape(shape: Shape) -> Option<Self> {
+        COLUMN_CALLS.into_iter().find(|call| Shape { dtype: shape.dtype, ..call.shape } == shape)
+    }
+
+    /// Describes a selection along the middle axis of an array.
+    const fn new(dtype: Dtype, [outer, length, inner]: [usize; 3], k: usize) -> Self {
+        Self { shape: Shape { dtype, segments: outer * inner, length, k }, inner, has_mask: false }
     }
 }
 
@@ -310,6 +339,19 @@ const VARIANTS: &[Shape] = shapes! {
 };
 
 const DISTRIBUTIONS: &[Shape] = shapes! { F32 { 64 x 131_072, 2048; } };
+
+const COLUMN_CALLS: [ColumnCall; 10] = [
+    ColumnCall::new(Dtype::F32, [178, 32, 8192], 8),
+    ColumnCall::new(Dtype::F32, [187, 256, 623], 1),
+    ColumnCall::new(Dtype::F32, [13_799, 64, 8], 2),
+    ColumnCall::new(Dtype::F32, [589, 4096, 8], 4),
+    ColumnCall::new(Dtype::F32, [1, 13_979, 2048], 4),
+    ColumnCall::new(Dtype::F32, [3, 2 * MI, 5], 2),
+    ColumnCall::new(Dtype::Bf16, [4, 65_536, 256], 2),
+    ColumnCall::new(Dtype::Bf16, [2, 6, 2 * MI], 4),
+    ColumnCall::new(Dtype::F64, [MI, 32, 1], 3),
+    ColumnCall { has_mask: true, ..ColumnCall::new(Dtype::F32, [765_565, 23, 1], 1) },
+];
 
 #[cfg(test)]
 mod tests {

@@ -111,6 +111,28 @@ fn all_variants_are_those_of_the_serving_kernel_and_others() {
     assert!(all.difference(&serving).any(|line| line.contains("-warp+")), "{all:?}");
 }
 
+/// The unforced call runs on the column kernel, whose time must not be recorded under a variant's name.
+#[test]
+fn variants_are_forced_for_calls_of_the_column_kernel() {
+    for (arguments, unforced_launches) in [("--all-variants", 1), ("--fit /dev/null --fit-only plain", 0)] {
+        let text = benchmark(&Vec::from_iter(arguments.split(' ').chain(["f64,3,20,2"])));
+        assert_eq!(text.matches("columns_64_k2").count(), unforced_launches, "{text}");
+        assert!(text.contains("# checked ours-pairs-nondet-warp f64,3,20,2"), "{text}");
+    }
+}
+
+/// `--warm` plans the calls and loads their kernels, and runs none.
+#[test]
+fn the_column_set_has_inner_sizes_and_a_mask() {
+    let text = benchmark_on(("EMULATED_GPU", "H200"), &["--set", "columns", "--warm", "1/1"]);
+    assert_eq!(text.matches("# loaded").count(), 10, "{text}");
+    for call in ["-i8192 f32,1458176,32,8", " f64,1048576,32,3", "+mask f32,765565,23,1"] {
+        assert!(text.contains(&format!("# loaded ours-pairs-nondet{call}\n")), "{text}");
+    }
+    let output = Command::new(env!("CARGO_BIN_EXE_gpu")).args(["--set=columns", "--fit=/dev/null"]).output();
+    assert!(String::from_utf8_lossy(&output.unwrap().stderr).contains("cannot be combined"));
+}
+
 /// Rows shorter than `k` are filled, and uniform bits hold NaNs.
 #[test]
 fn every_option_is_checked_alone_and_with_the_others() {

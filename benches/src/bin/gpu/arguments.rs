@@ -12,8 +12,8 @@ use cluster_topk_benches::contract::{Contract, Outputs};
 use cluster_topk_benches::distribution::Distribution;
 use cluster_topk_benches::fit::FixedCalls;
 use cluster_topk_benches::lengths::Lengths;
-use cluster_topk_benches::options::Options;
-use cluster_topk_benches::sets::Set;
+use cluster_topk_benches::options::{Extra, Options};
+use cluster_topk_benches::sets::{ColumnCall, Set};
 use cluster_topk_benches::shape::{Dtype, Shape};
 use std::iter;
 use std::num::NonZeroUsize;
@@ -218,6 +218,9 @@ impl Arguments {
 
     /// Returns the rounds to measure, in order.
     pub(crate) fn rounds(&self) -> Box<dyn Iterator<Item = Round> + '_> {
+        if self.set.contains(&Set::Columns) {
+            return Box::new(self.shapes().into_iter().filter_map(|shape| self.column_round(shape)));
+        }
         if self.fit.is_none() {
             let round = |&lengths| Round { settings: self.settings(lengths), shapes: self.shapes() };
             return Box::new(self.lengths.iter().map(round));
@@ -230,6 +233,28 @@ impl Arguments {
         };
         let of_shape = |shape| fixed_calls.iter().flat_map(move |&calls| fixed_rounds(calls, plain, shape));
         Box::new(Vec::from_iter(self.shapes().into_iter().flat_map(of_shape)).into_iter())
+    }
+
+    /// Returns the round for a shape of [`Set::Columns`].
+    fn column_round(&self, shape: Shape) -> Option<Round> {
+        let ColumnCall { inner, has_mask, .. } = ColumnCall::for_shape(shape)?;
+        let mut settings = self.settings(Lengths::Full);
+        for setting in &mut settings {
+            setting.inner = inner;
+            if has_mask {
+                setting.options = setting.options.with(Extra::Mask);
+            }
+        }
+        Some(Round { settings, shapes: vec![shape] })
+    }
+
+    /// Returns whether `--set columns` is combined with an argument that its calls cannot follow.
+    pub(crate) fn conflicts_with_column_set(&self) -> bool {
+        let has_other_shapes = self.set.len() > 1 || !self.shapes.is_empty();
+        let has_other_layout = self.inner.get() > 1 || self.lengths != [Lengths::Full];
+        let needs_rows =
+            !self.job.is_empty() || self.fit.is_some() || self.tune.is_some() || self.peers.is_some();
+        self.set.contains(&Set::Columns) && (has_other_shapes || has_other_layout || needs_rows)
     }
 
     /// Returns the seed that chooses or orders the calls of `--fit`, or `None` if the arguments name the

@@ -50,7 +50,8 @@ pub(crate) fn variants<K: BenchKey + DeviceRepr + ValidAsZeroBits>(
 ) -> Result<(), Box<dyn Error>> {
     let is_timed =
         |one: &Variant| (which == Variants::All || one.family.is_serving()) && !one.uses_auxiliary_launches;
-    for variant in input.variants(gpu, unforced)?.into_iter().filter(is_timed) {
+    // The tuner's list would be empty for a call that the column kernel takes.
+    for variant in input.every_variant(gpu, unforced)?.into_iter().filter(is_timed) {
         measure::launch(gpu, input, Setting { variant: Some(variant), ..unforced }, None, progress);
     }
     Ok(())

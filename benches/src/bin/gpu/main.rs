@@ -13,6 +13,7 @@
 //! gpu --job sample --job route --job merge --job accumulate
 //! gpu --set prefill --outputs index --options pages+fill+by-index+starts+row-map --lengths causal --all-variants
 //! gpu --inner 4096 f32,32768,1000,5
+//! gpu --set columns --contract smaller-stable
 //! gpu --stage-clock f32,1,131072,64
 //! gpu --fit random.csv --seconds 60
 //! gpu --tune table.json --set indexer --outputs index --options pages+fill --lengths full-on-device --lengths mixed
@@ -85,6 +86,10 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     if arguments.options().iter().any(|options| options.has(Extra::RowMap) && !options.has(Extra::Pages)) {
         return Err("the option `row-map` needs `pages`".into());
+    }
+    if arguments.conflicts_with_column_set() {
+        let others = "other shapes, `--inner`, `--lengths`, `--job`, `--fit`, `--tune` or `--peers`";
+        return Err(format!("`--set columns` cannot be combined with {others}").into());
     }
     let compares = arguments.peers.is_some() || arguments.csv.is_some();
     if arguments.orders.from_step.is_some() || arguments.warm.is_some() {
