@@ -25,7 +25,9 @@ impl Calls {
             Self::Serving => "`topk` and `select` of floats, or with lengths or options",
             Self::Prefill => "`topk` and `select` in a prefill",
             Self::ShortRows => "`topk` and `select` of short rows",
-            Self::Columns => "`topk` and `select` with a small `k` along an inner dimension",
+            Self::Columns => {
+                "`topk` and `select` with a small `k`, along an inner dimension or on short rows with a mask or 64-bit keys"
+            }
             Self::LongRows => "`topk` and `select` of long rows outside the fast path",
             Self::LargeSorts => "sorted results for a large `k`",
             Self::OptionsInOtherLaunches => "masks and other options where they take extra launches",
