@@ -147,7 +147,7 @@ impl<'py> ImportedArray<'py> {
 pub(crate) struct StridedView<'a> {
     pub(crate) shape: &'a [usize],
     /// The strides, in elements.
-    strides: &'a [i64],
+    pub(crate) strides: &'a [i64],
     pub(crate) buffer: Buffer,
     pub(crate) is_contiguous: bool,
 }
