@@ -181,7 +181,7 @@ def _automatic_device_count(context: Any) -> int:
 
 
 def _sharding_rule(shapes: Sequence[Sequence[int]]) -> Any:
-    """Tells Shardy, XLA's partitioner, which results share the batch dimensions of the operand, which is `shapes[0]`."""
+    """Tells Shardy, XLA's partitioner, which results share the batch dimensions of the operand, `shapes[0]`."""
     batch_shape = shapes[0][:-1]
     # In Shardy's terms, dimensions that are sharded alike have the same "factor".
     factor_sizes = list(batch_shape)
@@ -243,7 +243,7 @@ def _lower_rows(platform: str, context: Any, operand: Any, k: int) -> Any:
     results = list(context.avals_out)
     if platform == "cuda":
         per_row, per_device = _workspace_sizes(dtype.name, batch_shape, length, k, _automatic_device_count(context))
-        # XLA shards the batch dimensions of all results like those of the operand. It rounds up, so a size of 1 stays 1.
+        # XLA shards the batch dimensions of all results like the operand's. It rounds up, so a size of 1 stays 1.
         if per_row:
             results.append(results[1].update(shape=(*batch_shape, per_row), dtype=jax.numpy.dtype("uint8")))
         if per_device:
