@@ -54,6 +54,7 @@ OPERATORS = {
     "topk_packed": "(Tensor x, SymInt k, Tensor offsets, Tensor? ks, *, SymInt? size, SymInt? max_length, "
     "bool global_indices, bool largest, bool by_magnitude, str nans, str tie_break, str order) "
     "-> (Tensor, Tensor, Tensor)",
+    "copy_for_backward": "(Tensor argument) -> Tensor",
     # The packages of AOTInductor name this one.
     "lean": "(Tensor x, str text, Tensor[]? tensors, SymInt[]? symbols) -> Tensor[]",
 }

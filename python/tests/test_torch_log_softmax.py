@@ -164,8 +164,16 @@ def test_gradients_of_large_logits_and_tiny_temperatures(kind, way):
     assert_near(derivatives([100, 100], 1e-37, 0), kind.put([0.5e37, -0.5e37]))
 
 
-# Compiled code saves its own inputs, so there such arguments fail for torch's functions, too.
-@pytest.mark.parametrize("way", [way for way in JACOBIANS if way != "compiled"])
+@pytest.mark.parametrize("way", JACOBIANS)
+def test_gradients_of_logits_whose_difference_overflows(kind, way):
+    x = kind.put([[3e38, -3e38], [2e38, -3e38], [3e38, -3e38]], "float32")
+    temperature = kind.put([3e38, 1e38, 1], "float32")
+    found = JACOBIANS[way](lambda x: log_softmax_topk(x, 2, temperature=temperature)[2].sum())(x)
+    expected = (x.double() / temperature[:, None]).softmax(-1)
+    assert_close(found.double() * temperature[:, None], expected, rtol=1e-4, atol=0)
+
+
+@pytest.mark.parametrize("way", JACOBIANS)
 def test_arguments_from_inference_mode(kind, way):
     x, allowed = logits(kind, 2, 40), logits(kind, 40) > -1
     expected = jacobian(lambda x: flat(reference(x, 3, [0.5, 2], allowed)), x)
@@ -174,6 +182,13 @@ def test_arguments_from_inference_mode(kind, way):
     for mask in masks:
         call = partial(log_softmax_topk, k=3, temperature=temperature, mask=mask)
         assert_near(JACOBIANS[way](lambda x, call=call: flat(call(x)))(x), expected)
+
+
+def test_the_gradient_of_subnormal_logits_at_a_subnormal_temperature(kind):
+    x, tiny = kind.put([2.0**-149, 0], "float32").requires_grad_(), 2.0**-149
+    log_sum_exp = log_softmax_topk(x, 1, temperature=tiny).log_sum_exps
+    (gradient,) = torch.autograd.grad(log_sum_exp * 2.0**-100, x)
+    assert_near(gradient * 2.0**-49, kind.put([1, 0], "float32").softmax(0))
 
 
 def test_no_nan_comes_back_from_an_infinite_result(kind):

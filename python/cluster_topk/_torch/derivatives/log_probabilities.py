@@ -15,8 +15,9 @@ import torch
 from torch import Tensor
 
 from ..calls.sampling import temperatures
-from ..probes import holds, is_compiling
+from ..probes import holds
 from .items import bare_apply, can_write, read_anew
+from .saved import savable
 
 # The log-probabilities, their indices and the log-sum-exps.
 Results = tuple[Tensor, Tensor, Tensor]
@@ -84,7 +85,11 @@ def _softmax(logits: Tensor, best_logits: Tensor, rows: _RowClasses, out: Tensor
     """Returns the softmax of the smooth rows. Rows with the derivative 0 get arbitrary finite numbers."""
     if rows.divisors is not None:
         # Dividing first would round away the differences between large logits, and overflow at a tiny temperature.
-        logits = torch.div(torch.sub(logits, best_logits.where(rows.is_smooth, 0), out=out), rows.divisors, out=out)
+        # But a difference can overflow, so it is halved. That is exact except for subnormal logits, which matter only
+        # at a temperature below 1, where a difference that overflows has the probability 0 anyway.
+        scales = torch.where(rows.divisors > 1, 0.5, 1.0).float()
+        differences = torch.addcmul(best_logits.where(rows.is_smooth, 0) * -scales, logits, scales, out=out)
+        logits = torch.div(differences, rows.divisors * scales, out=out)
     # The softmax of a row of -inf would be NaN. On the CPU, `clamp` is faster than `where`.
     logits = torch.clamp(logits, min=torch.where(rows.is_smooth, -torch.inf, 0.0).float(), out=out)
     # Only the CPU's softmax is known to work in place, and only there does a new array cost page faults.
@@ -134,11 +139,6 @@ def logits_gradient(
         return gradient
     # A masked token has the gradient 0 even in a diverged row, as it has after torch's `masked_fill`.
     return (gradient.masked_fill_ if in_place else gradient.masked_fill)(is_masked, 0)
-
-
-def savable(argument: Tensor | None) -> Tensor | None:
-    """Returns the tensor, or a copy if it was made in inference mode, since autograd cannot save such a tensor."""
-    return argument.clone() if argument is not None and not is_compiling() and argument.is_inference() else argument
 
 
 class _LogSoftmaxTopK(torch.autograd.Function):  # type: ignore[misc]

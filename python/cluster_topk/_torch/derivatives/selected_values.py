@@ -11,6 +11,7 @@ from ..calls.refusals import refusing_gradient
 from ..calls.repeating import repeating
 from ..calls.selection import OFFSET, RESULTS, call_of, is_item, items_dim, ragged_begins
 from .items import read_anew
+from .saved import savable
 
 # With only these options, a row that has `k` elements gives `k` items.
 _WHOLE_ROW_OPTIONS = frozenset(("by_magnitude", "nans", "determinism", "tie_break", "order", "index_dtype"))
@@ -38,7 +39,7 @@ def _values_by_counts(x: Tensor, dim: int, found: dict[str, Tensor], options: di
     begins = ragged_begins(options)
     starts = options.get("starts") if begins is None else begins
     if starts is not None:
-        places = places + starts.long().unsqueeze(items_dim(dim, options))
+        places = places + savable(starts).long().unsqueeze(items_dim(dim, options))
     places = places.where(are_items, -1)
     if begins is None:
         return read_anew(x, dim, places, values)
