@@ -98,20 +98,25 @@ def assert_as_whole(call, whole, layout):
     return x
 
 
-def assert_sends(call, whole, layout, items):
+def assert_sends(call, whole, layout, items, *, has_large_k=False):
     """Checks `call` on a sharded copy of `whole`, and that it sends `items` candidates per row.
 
-    If `items` is None, the call must send its whole shard instead.
+    If `items` is None, the call must send its whole shard instead. Before that, and before the candidates of a
+    large `k`, the ranks compare one number.
     """
     x = assert_as_whole(call, whole, layout)
     if x is None:
         return
-    first, *_ = sent = sent_by(call, x)
+    sent, axes = sent_by(call, x), 2 if layout == "two axes" else 1
+    if items is None or has_large_k:
+        assert sent[:axes] == [8, 16][:axes], sent
+        sent = sent[axes:]
+    first = sent[0]
     if items is None:
         assert first >= x.to_local().nbytes, sent
     else:
         assert first == message_bytes(len(x.to_local()) * items, whole.itemsize), sent
-        assert len(sent) == (2 if layout == "two axes" else 1), sent
+        assert len(sent) == axes, sent
 
 
 CONTRACTS = [
@@ -134,7 +139,7 @@ def selections(layout, _):
         assert_sends(partial(select, k=k, largest=False, item_counts=True), whole, layout, k)
     # Above 2,048, a rank sends whichever takes fewer bytes.
     assert_sends(partial(topk, k=2049), tied(2, 5000), layout, None)
-    assert_sends(partial(topk, k=2049), tied(2, 20_000), layout, 2049)
+    assert_sends(partial(topk, k=2049), tied(2, 20_000), layout, 2049, has_large_k=True)
     assert_sends(partial(topk, k=3), torch.arange(ROWS * 300).view(ROWS, 300).to(torch.int8), layout, 3)
 
 
@@ -163,7 +168,6 @@ def draws(layout, _):
             ({"k": -1, "id_offset": 2**31 - 1002}, 1),
             ({"k": 1001, "top_p": 0.9, "survivors": True}, 1001),
             ({"ks": [0, 3, -1, 1001, 1200], "max_k": 1200, "survivors": True}, 1200),
-            ({"k": 2049}, 1),
             ({"top_p": 0.9}, None),
             ({"ks": [0, 3, 0, 3, 3]}, None),
             ({"k": 20, "top_p": 0.1, "top_p_among": "vocabulary"}, None),
@@ -174,6 +178,7 @@ def draws(layout, _):
             ({"k": 20, "ids": torch.arange(ROWS * 1001).view(ROWS, 1001)}, None),
         ]:
             assert_sends(partial(sample, **SEEDS, **options), whole, layout, items)
+        assert_sends(partial(sample, **SEEDS, k=2049), whole, layout, 1, has_large_k=True)
 
 
 def short_and_empty_shards(_):

@@ -12,6 +12,7 @@ from sharded_candidates import assert_same, mesh_of, tied
 from torch.distributed.tensor import Replicate, Shard, distribute_tensor
 
 from cluster_topk import log_softmax_topk, pack_mask, route, sample, select, topk
+from cluster_topk._torch.sharded.rows import ADVICE_FOR_UNEQUAL_BATCHES
 
 WHOLE = tied(4, 100)
 DRAW = partial(sample, seed=[1, 2, 3, 4], position=0)
@@ -43,7 +44,7 @@ def assert_same_error(call, x, options, of_whole, whole=WHOLE):
         call(whole, **of_whole)
     with pytest.raises(expected.type) as found:
         call(x, **options)
-    assert str(found.value) == str(expected.value)
+    assert str(found.value).removesuffix(ADVICE_FOR_UNEQUAL_BATCHES) == str(expected.value)
 
 
 def with_last(valid, number):

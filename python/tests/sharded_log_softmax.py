@@ -201,6 +201,11 @@ def gradients_of_large_logits_and_tiny_temperatures(_):
     for row, result in ([0, -1], 0), ([1, 0], 0), ([1, 0], 2):
         assert gradient(row, 1e-39, result).tolist() == [0, 0]
     assert_close(gradient([100, 100], 1e-37, 0), torch.tensor([0.5e37, -0.5e37]))
+    # The difference of two logits overflows within the first shard.
+    whole = torch.tensor([[3e38, -3e38, 0, 0, 0, 0, 0, 0]])
+    x = sharded(whole, "four ranks").requires_grad_()
+    (found,) = torch.autograd.grad(log_softmax_topk(x, 2, temperature=3e38)[2].to_local().sum(), x)
+    assert_close(found.full_tensor().double() * 3e38, (whole.double() / 3e38).softmax(-1), rtol=1e-4, atol=0)
 
 
 def arguments_from_inference_mode(_):
@@ -208,9 +213,15 @@ def arguments_from_inference_mode(_):
         options = {"temperature": TEMPERATURES.clone(), "mask": REAL.clone()}
     whole = logits().requires_grad_()
     (expected,) = torch.autograd.grad(exact(whole, 2, TEMPERATURES, REAL)[0].sum(), whole)
-    for layout in ("four ranks", "divided rows"):
+
+    def call(x):
+        return log_softmax_topk(x, 2, **options)[0]
+
+    torch.compiler.reset()
+    program = torch.compile(call, fullgraph=True, backend="aot_eager")
+    for layout, function in [("four ranks", call), ("divided rows", call), ("divided rows", program)]:
         x = sharded(logits(), layout).requires_grad_()
-        (gradient,) = torch.autograd.grad(log_softmax_topk(x, 2, **options)[0].to_local().sum(), x)
+        (gradient,) = torch.autograd.grad(function(x).to_local().sum(), x)
         assert_close(gradient.full_tensor(), expected)
 
 

@@ -142,6 +142,60 @@ def whole_shards_must_be_chunks(sizes, cut):
                 call(x.detach().requires_grad_(needs_gradient))
 
 
+def gathering_names_shape(sizes, cut):
+    length = sum(sizes)
+    whole = distinct(ROWS, length)
+    x = cut(whole, sizes, 1)
+    for call in (
+        partial(GATHERING_TOPK, k=2),
+        partial(select, k=2, tie_counts=True),
+        partial(DRAW, top_p=0.9),
+        partial(route, k=2, activation="sigmoid"),
+        partial(log_softmax_topk, k=30_000),
+        # For these, one rank would send candidates, and the other its whole shard.
+        partial(topk, k=sizes[-1] // 2),
+        partial(log_softmax_topk, k=sizes[-1] // 2),
+        partial(DRAW, k=length),
+    ):
+        with pytest.raises(ValueError, match=NAMES_SHAPE):
+            call(x)
+    torch.compiler.reset()
+    with pytest.raises(RuntimeError, match=NAMES_SHAPE):
+        torch.compile(partial(GATHERING_TOPK, k=2), fullgraph=True, backend="aot_eager")(x)
+    # The ranks are still in step, and a large k works if all of them send candidates.
+    assert_same(local(topk(x, 3000)), list(whole.topk(3000)))
+
+
+def gathering_an_argument_names_shape(sizes, cut):
+    whole = distinct(ROWS, sum(sizes))
+    bias, ids = cut(whole[0], sizes, 0), cut(whole[0].argsort(), sizes, 0)
+    x = distribute_tensor(whole, bias.device_mesh, [Shard(0)])
+    for call in (partial(route, k=2, activation="sigmoid", bias=bias), partial(DRAW, ids=ids)):
+        with pytest.raises(ValueError, match=NAMES_SHAPE):
+            call(x)
+
+
+def arguments_for_all_rows_name_shape(sizes, cut):
+    whole, counts = distinct(8, 40), torch.arange(8) + 2
+    for call in (
+        partial(topk, k=2, lengths=counts),
+        partial(topk, k=2, lengths=counts[:2], next_n=4),
+        partial(topk, k=2, mask=whole > 1),
+        partial(topk, k=2, mask=pack_mask(whole > 1)),
+        partial(sample, seed=counts, position=0),
+        partial(sample, seed=1, position=0),
+        partial(log_softmax_topk, k=2, temperature=counts / 4),
+        partial(route, k=2, activation="sigmoid", padding=counts > 6),
+    ):
+        with pytest.raises(ValueError, match=r"without shape, DTensor\.from_local assumes that every rank has as many"):
+            call(cut(whole, sizes, 0))
+
+
+def unpadded_tokens_points_to_padding(sizes, cut):
+    with pytest.raises(ValueError, match="in place of unpadded_tokens, pass a sharded padding"):
+        route(cut(distinct(8, 40), sizes, 0), 2, activation="sigmoid", unpadded_tokens=torch.tensor(4))
+
+
 def a_mask_with_other_shards_raises_on_every_rank(sizes, cut):
     whole = distinct(ROWS, sum(sizes))
     x = cut(whole, sizes, 1)
@@ -167,6 +221,10 @@ CASES = {
         (calls_that_need_the_offset_name_shape, [GPT_2, [33, 32], PARTLY_CHUNKS], WITHOUT_SHAPE),
         (calls_that_need_the_offset_name_shape, [PARTLY_CHUNKS], WITH_SHAPE),
         (whole_shards_must_be_chunks, [[64, 36], PARTLY_CHUNKS], WITH_SHAPE),
+        (gathering_names_shape, [GPT_2], WITHOUT_SHAPE),
+        (gathering_an_argument_names_shape, [[33, 32]], WITHOUT_SHAPE),
+        (arguments_for_all_rows_name_shape, [[3, 5]], WITHOUT_SHAPE),
+        (unpadded_tokens_points_to_padding, [[3, 5]], WITH_SHAPE),
         (a_mask_with_other_shards_raises_on_every_rank, [PARTLY_CHUNKS], WITH_SHAPE),
     ]
     for sizes, with_shape in product(all_sizes, shapes)

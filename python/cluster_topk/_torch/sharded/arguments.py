@@ -12,6 +12,7 @@ from ..calls.operands import array, is_array
 from ..calls.sampling import PARAMETERS
 from ..calls.selection import SELECT_ARRAYS
 from ..framework import TORCH
+from .agreement import gathered
 from .outside import AbsentRows
 from .rows import Rows, is_sharded
 from .split import SplitRows
@@ -32,11 +33,6 @@ def tensor_of(rows: Rows, name: str, value: Any, dtype: str = "int64") -> Any:
     return value if isinstance(value, DTensor) else array(name, value, rows.keys, dtype)
 
 
-def plain_scalar(value: Any) -> Any:
-    """Returns an argument that is no array. A tensor may stand for its number, so it stays readable on every rank."""
-    return value.full_tensor() if isinstance(value, DTensor) else value
-
-
 def own_options(rows: Rows, options: dict[str, Any]) -> dict[str, Any]:
     """Returns the options of a selection for this rank's rows."""
     # The local call rejects a `next_n` below 1.
@@ -55,7 +51,7 @@ def _without_divided_groups(rows: Rows, options: dict[str, Any], next_n: int) ->
     if not is_array(options.get(name)):
         return options, next_n
     if rows.shape[-1] % next_n:
-        raise ValueError(f"next_n is {next_n}: it must divide the last dimension of the rows, {rows.shape[-1]}")
+        raise rows.shape_error(f"next_n is {next_n}: it must divide the last dimension of the rows, {rows.shape[-1]}")
     if is_sharded(options[name]):
         return options, next_n
     sizes = rows.whole(tensor_of(rows, name, options[name]))
@@ -69,7 +65,8 @@ def _without_divided_groups(rows: Rows, options: dict[str, Any], next_n: int) ->
 def _own_option(rows: Rows, name: str, options: dict[str, Any], group_size: int = 1) -> Any:
     value = options[name]
     if name not in SELECT_ARRAYS or not is_array(value):
-        return plain_scalar(value)
+        # A tensor may stand for its number, so it stays readable even on a rank outside the mesh.
+        return gathered(value)
     is_table = name in _ROW_MAPS and options.get(_ROW_MAPS[name]) is not None
     is_cut = rows.are_divided or (name == "mask" and isinstance(rows, SplitRows))
     if is_table or not is_cut:

@@ -7,7 +7,7 @@ import torch
 from torch import Tensor
 
 from ..._arguments.scalars import is_integer, plain_integer
-from ..calls.operands import from_front
+from ..calls.operands import from_front, is_array
 from ..calls.refusals import is_followed
 from ..calls.sampling import parsed_parameter, temperatures
 from ..derivatives.log_probabilities import (
@@ -16,9 +16,9 @@ from ..derivatives.log_probabilities import (
     is_default_temperature,
     is_regular,
     logits_gradient,
-    savable,
     with_variations,
 )
+from ..derivatives.saved import savable
 from ..framework import TORCH
 from ..probes import holds, is_compiling
 from .arguments import own_parameters, rows_of
@@ -57,7 +57,7 @@ def log_softmax_topk(run: Run, select: Callable[..., Any], check: Check, logits:
     arguments = {**arguments, "temperature": parsed_parameter("temperature", arguments["temperature"])}
     # The sum of a shard is sent relative to its best token, so every shard needs a candidate.
     count = 1 if is_integer(k) and holds(k == 0) else k
-    rows = SplitRows(logits, dim) if sends_candidates(logits, dim, count) else rows_of(logits, dim)
+    rows = SplitRows(logits, dim, count) if sends_candidates(logits, dim, count) else rows_of(logits, dim)
     check_replicated(check, rows, arguments, ["temperature"])
     own = own_parameters(rows, arguments)
     if isinstance(rows, SplitRows):
@@ -70,6 +70,9 @@ def log_softmax_topk(run: Run, select: Callable[..., Any], check: Check, logits:
 def _from_candidates(run: Run, select: Callable[..., Any], rows: SplitRows, k: int, own: dict[str, Any]) -> Results:
     shard, shards, temperature = rows.keys, rows.shards, own["temperature"]
     own_logits, columns, own_sums = summarize_shard(run, shard, own)
+    if is_followed(shard) and is_array(temperature):
+        # The backward pass also needs the shards' fractions, which a compiler may recompute from the temperature.
+        temperature = savable(temperatures(temperature, shard))
     candidates = shards.exchange_candidates(own_logits, columns, *own_sums)
     logits, slots = select(candidates.keys, k, nans="last")[:2]
     sums = ShardSums(*candidates.extras)
@@ -79,7 +82,8 @@ def _from_candidates(run: Run, select: Callable[..., Any], rows: SplitRows, k: i
         return results
     is_diverged = has_diverged(log_sum_exps.isnan().unsqueeze(-1), sums.best_logits.amax(-1, keepdim=True))
     divisors = None if is_default_temperature(temperature) else temperatures(temperature, shard)
-    item_variations, sum_variations = _Variations.apply(shard, shards, own["mask"], divisors, is_diverged, columns)
+    mask = savable(own["mask"])
+    item_variations, sum_variations = _Variations.apply(shard, shards, mask, divisors, is_diverged, columns)
     return with_variations(results, item_variations.gather(-1, slots), sum_variations, shard_fractions)
 
 
@@ -141,7 +145,7 @@ class _Variations(torch.autograd.Function):  # type: ignore[misc]
         columns: Tensor,
     ) -> tuple[Tensor, Tensor]:
         ctx.shards = shards
-        ctx.save_for_backward(shard, savable(mask), savable(divisors), is_diverged, columns)
+        ctx.save_for_backward(shard, mask, divisors, is_diverged, columns)
         *rows, k = columns.shape
         item_variations = shard.new_zeros((*rows, shards.count * k), dtype=torch.float32)
         return item_variations, item_variations.new_zeros((*rows, shards.count))

@@ -9,7 +9,8 @@ from torch import Tensor
 
 from ..calls.operands import from_front
 from ..probes import is_compiling
-from .arguments import plain_scalar, refuse_given_results, rows_of, tensor_of
+from .agreement import gathered
+from .arguments import refuse_given_results, rows_of, tensor_of
 from .order import in_default_order
 from .rows import Rows
 from .strided import is_strided, outside_the_graph
@@ -29,7 +30,7 @@ def route(function: Callable[[Tensor, dict[str, Any]], Any], logits: Any, argume
         return list(outside_the_graph(route, function, logits, arguments))
     refuse_given_results({"out": arguments["out"]})
     rows = rows_of(in_default_order(logits), from_front(logits, -1))
-    own = {name: plain_scalar(value) for name, value in arguments.items() if name not in _ARRAYS}
+    own = {name: gathered(value) for name, value in arguments.items() if name not in _ARRAYS}
     own["bias"] = rows.whole(arguments["bias"])
     padding = arguments["padding"]
     if rows.are_divided and padding is not None:

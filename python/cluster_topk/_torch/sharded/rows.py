@@ -10,9 +10,16 @@ from torch.distributed.tensor import DTensor, Replicate, Shard
 
 from ..._arguments.masks import expect_booleans, expect_words, has_words
 from ..framework import TORCH
+from .agreement import expect_same_shape, gathered
 from .order import in_default_order
 from .shards import Shards, chunk_lengths, has_shards, shard_index
 from .strided import is_strided, placed_like
+
+# Ends the errors that mention the number of rows, which a rank cannot verify without a collective.
+ADVICE_FOR_UNEQUAL_BATCHES = (
+    ". Note that without shape, DTensor.from_local assumes that every rank has as many rows as this one. If they do "
+    "not, pass shape and stride to it, or shard the per-row arguments like the rows"
+)
 
 
 def _sharded_dim(placement: Any) -> int | None:
@@ -97,6 +104,7 @@ class Rows:
             array = array.redistribute(mesh, placements)
         array = in_default_order(array)
         if is_strided(self.x.placements):
+            expect_same_shape(array, placements)
             return placed_like(array, placements, self.x).to_local()
         differing_dims = [
             dim
@@ -104,6 +112,7 @@ class Rows:
             if _sharding_only(array.placements, dim) != _sharding_only(placements, dim)
         ]
         common = _gathering(array.placements, differing_dims)
+        expect_same_shape(array, common)
         part = (array if list(array.placements) == common else array.redistribute(mesh, common)).to_local()
         # `redistribute` would cut by the coordinate, which on a permuted mesh is not the position of this rank's rows.
         for dim in differing_dims:
@@ -126,12 +135,12 @@ class Rows:
                 "an argument covers the rows of all ranks, so the shards of the DTensor must have the sizes that "
                 f"torch.chunk gives. For the shape {list(self.x.shape)}, this rank's shard of dimension {dim} must "
                 f"have the size {expected}, but it has {self.keys.shape[dim]}. For other sizes, shard the per-row "
-                "arguments like the rows"
+                "arguments like the rows, and in place of unpadded_tokens, pass a sharded padding"
             )
 
     def whole(self, value: Any) -> Any:
         """Returns an array argument that all rows share."""
-        return value.full_tensor() if isinstance(value, DTensor) else value
+        return gathered(value)
 
     def own(self, name: str, given: Tensor, entry_shape: Sequence[int] = (), group_size: int = 1) -> Tensor:
         """Returns this rank's part of an array with an entry for each row, or for each `group_size` adjacent rows."""
@@ -141,7 +150,11 @@ class Rows:
     def expect_shape(self, name: str, given: Tensor, entry_shape: Sequence[int] = (), group_size: int = 1) -> None:
         shape = [*self.shape[:-1], *[size // group_size for size in self.shape[-1:]], *entry_shape]
         if list(given.shape) != shape:
-            raise ValueError(f"{name} has the shape {list(given.shape)}: it must be {shape}")
+            raise self.shape_error(f"{name} has the shape {list(given.shape)}: it must be {shape}")
+
+    def shape_error(self, message: str) -> ValueError:
+        """Returns the error for an argument that does not fit the shape of `x`."""
+        return ValueError(message + ADVICE_FOR_UNEQUAL_BATCHES if self.are_divided else message)
 
     def own_mask(self, mask: Tensor, max_length: Any = None) -> Tensor:
         """Returns the part of a boolean or packed mask for `keys`."""
@@ -155,7 +168,13 @@ class Rows:
 
     def _aligned_booleans(self, mask: Tensor) -> Tensor:
         """Returns a boolean mask with as many dimensions as `x` has."""
-        expect_booleans(list(mask.shape), list(self.x.shape), self.dim)
+        try:
+            expect_booleans(list(mask.shape), list(self.x.shape), self.dim)
+        except ValueError as error:
+            # A mask of one dimension is shared by all rows, so their number is not the cause.
+            if mask.dim() == 1:
+                raise
+            raise self.shape_error(str(error)) from None
         for _ in range(self.x.dim() - 1 - self.dim if mask.dim() == 1 else 0):
             mask = mask.unsqueeze(1)
         while mask.dim() < self.x.dim():

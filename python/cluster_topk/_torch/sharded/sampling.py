@@ -15,6 +15,7 @@ from .arguments import own_parameters, rows_of
 from .log_softmax import Run, ShardSums, combine, summarize_shard
 from .numbers import Check, check_replicated
 from .order import in_default_order
+from .rows import ADVICE_FOR_UNEQUAL_BATCHES
 from .split import MAX_K_FOR_ANY_SHARDS, SplitRows, logits_at, sends_candidates
 from .strided import is_strided, outside_the_graph
 
@@ -40,7 +41,7 @@ def sample(run: Run, select: Callable[..., Any], check: Check, logits: Any, argu
     sends_winners = all(option in _OF_WINNERS for option in in_use)
     k = 1 if sends_winners else _bound_of_candidates(call, in_use)
     is_split = sends_candidates(logits, dim, k, call["id_offset"])
-    rows = SplitRows(logits, dim) if is_split else rows_of(logits, dim)
+    rows = SplitRows(logits, dim, k, call["k"]) if is_split else rows_of(logits, dim)
 
     seed = call["seed"]
     is_divided = any(
@@ -49,7 +50,7 @@ def sample(run: Run, select: Callable[..., Any], check: Check, logits: Any, argu
     if is_divided and (not is_array(seed) or (isinstance(seed, Tensor) and seed.dim() == 0)):
         raise ValueError(
             "seed is one number, which also counts the rows, but those of logits are divided among the ranks: "
-            f"pass an array of seeds with the shape {rows.shape}"
+            f"pass an array of seeds with the shape {rows.shape}{ADVICE_FOR_UNEQUAL_BATCHES}"
         )
     check_replicated(check, rows, call, _CHECKED)
     own = own_parameters(rows, call)

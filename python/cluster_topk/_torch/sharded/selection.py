@@ -79,7 +79,7 @@ def select(
     x, k, dim = in_default_order(x), plain_integer(k), from_front(x, integer("dim", dim))
     needs_all = any(options[name] is not None for name in options if name not in _OF_CANDIDATES)
     is_split = not needs_all and outputs.get("tie_counts", False) is False and sends_candidates(x, dim, k)
-    rows = SplitRows(x, dim) if is_split else rows_of(x, dim)
+    rows = SplitRows(x, dim, k) if is_split else rows_of(x, dim)
     check_replicated(check, rows, {**options, "k": k, "dim": dim}, _CHECKED)
     options = own_options(rows, options)
     # Ranks with the same rows must get the same results.

@@ -5,11 +5,11 @@ from typing import Any, NamedTuple
 
 import torch
 from torch import Tensor
-from torch.distributed.tensor import DTensor, Replicate, Shard
 
 from .. import private
 from ..framework import TORCH
 from ..probes import is_compiling, run_by_tracer
+from .agreement import PASS_SHAPE, expect_same_numbers, int64_tensor, stacked_messages
 from .strided import is_strided
 
 _assert = private.ASSERT.get()
@@ -18,8 +18,7 @@ _assert = private.ASSERT.get()
 _ALIGNMENT = 16
 _NOT_CHUNKS = (
     "this call needs to know where each shard of the DTensor begins, so the shards must have the sizes that "
-    "torch.chunk gives, and all ranks must agree on the tensor's shape. If the shards are unequal, pass the full "
-    "tensor's shape and stride to DTensor.from_local"
+    f"torch.chunk gives, and all ranks must agree on the tensor's shape. {PASS_SHAPE}"
 )
 _MASK_DOES_NOT_FIT = "a sharded mask must have the same shard sizes as the tensor that it applies to"
 
@@ -89,6 +88,7 @@ class Shards:
 
     def __init__(self, x: Any, dim: int, own_length: int) -> None:
         self.mesh, self.dim, self.total, self.own_length = x.device_mesh, dim, x.shape[dim], own_length
+        self._x = x
         self.axes = sharding_axes(x, dim)
         self.index = shard_index(x, dim)
         self.chunk_lengths = chunk_lengths(x, dim, self.total)
@@ -114,8 +114,13 @@ class Shards:
         self.assume_chunks()
         self._fits, self._error = False, error
 
+    def expect_all_to_send_candidates(self) -> None:
+        """Raises on every rank if the tensor's shape has led another rank to call `gather_rows` instead."""
+        expect_same_numbers(self._x, self.axes, [-1])
+
     def gather_rows(self, shard: Tensor) -> Tensor:
         """Returns the full rows."""
+        expect_same_numbers(self._x, self.axes, [self.total])
         # A collective needs messages of one size, so the longest shard must be known in advance.
         self.assume_chunks()
         padded = resized(shard, self.dim, self.chunk_lengths[0])
@@ -150,9 +155,7 @@ class Shards:
     def all_gather(self, parts: Sequence[Tensor]) -> list[Tensor]:
         """Returns each part of all shards, stacked along a new first dimension."""
         own = [_bytes(part.detach()) for part in parts]
-        # The other axes count as replicated, so that no collective runs along them.
-        placements = [Shard(0) if axis in self.axes else Replicate() for axis in range(self.mesh.ndim)]
-        messages = DTensor.from_local(torch.cat(own)[None], self.mesh, placements, run_check=False).full_tensor()
+        messages = stacked_messages(torch.cat(own), self.mesh, self.axes)
         return [
             stacked.view(part.dtype)[:, : part.numel()].view(self.count, *part.shape)
             for stacked, part in zip(messages.split([each.numel() for each in own], 1), parts, strict=True)
@@ -168,8 +171,7 @@ class Shards:
         """Returns the lengths of the shards and the stacked parts, after verifying the assumptions of all ranks."""
         # Every rank must send the same check number. It travels with the parts, so it needs no collective of its own.
         check_number = self.total if self._assumes_chunks else 0
-        numbers = self.own_length, check_number if self._fits else -1
-        header = torch.cat([parts[0].new_full((1,), number, dtype=torch.int64) for number in numbers])
+        header = int64_tensor([self.own_length, check_number if self._fits else -1], parts[0].device)
         headers, *stacked = self.all_gather([header, *parts])
         lengths = headers[:, 0]
         # The postponed error stands, unless the lengths can be read and contradict the shape.

@@ -14,7 +14,7 @@ from .rows import Rows
 from .shards import Shards, chunk_lengths, has_shards, resized
 
 # Up to this `k`, ranks send candidates even if their shards would take fewer bytes. The choice then does not depend on
-# the tensor's shape, about which the ranks may disagree (see `Shards`). Ranks that choose differently would abort.
+# the tensor's shape, about which the ranks may disagree (see `Shards`). Above it, they compare their choices.
 MAX_K_FOR_ANY_SHARDS = 2048
 # A candidate's column is sent as int32.
 _COLUMN_BYTES = 4
@@ -44,6 +44,12 @@ def logits_at(shard: Tensor, columns: Tensor) -> Tensor:
 
 class SplitRows(Rows):
     """Rows whose `keys` are only this rank's shard. `shards` exchanges what the ranks compute from them."""
+
+    def __init__(self, x: Any, dim: int, *ks: Any) -> None:
+        """`ks` are the values of `k` that led the call to send candidates. None stands for no top-k."""
+        super().__init__(x, dim)
+        if any(k is not None and not holds(k <= MAX_K_FOR_ANY_SHARDS) for k in ks):
+            self.shards.expect_all_to_send_candidates()
 
     def _keys_from(self, shard: Tensor, shards: Shards) -> Tensor:
         self.shards = shards
