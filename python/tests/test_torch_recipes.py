@@ -176,6 +176,33 @@ def test_rows_with_few_possible_tokens(endpoint, top_k):
     assert outputs == endpoint.first_step(logits, [request]) + endpoint.first_step(logits, [impossible])
 
 
+def test_an_empty_batch_has_no_outputs(endpoint):
+    assert endpoint.step(torch.empty(0, VOCABULARY), []) == []
+    assert endpoint.first_step(random_logits(1, torch.float32), endpoint.fork(make_request(endpoint, {}), 0)) == []
+
+
+@every_dtype
+@pytest.mark.parametrize("top_logprobs", [0, 4])
+@pytest.mark.parametrize(
+    ("row", "banned", "logprob", "alternatives"),
+    [
+        ([1, math.inf, 2, 0], [], 0, {1: 0}),
+        ([1, math.inf, 2, math.inf], [], -math.log(2), {1: -math.log(2), 3: -math.log(2)}),
+        ([1, math.inf, 2, 0], [1], -math.inf, {1: 0}),
+        # In float32, the log-sum-exp of this row is a multiple of 1/256.
+        ([2**15, 2**15, -math.inf, -math.inf], [], -math.log(2), {0: -math.log(2), 1: -math.log(2)}),
+        ([1, math.nan, math.inf, -math.inf], [], math.nan, {2: math.nan, 0: math.nan}),
+    ],
+)
+def test_log_probabilities_of_extreme_logits(endpoint, row, banned, logprob, alternatives, top_logprobs, dtype):
+    logits = torch.tensor([row], dtype=dtype)
+    answers = endpoint.fork(make_request(endpoint, {"banned": banned, "top_logprobs": top_logprobs}), 2)
+    for output in endpoint.step(logits.repeat(2, 1), answers) + endpoint.first_step(logits, answers):
+        assert output.token >= 0
+        assert output.logprob == pytest.approx(logprob, abs=1e-5, nan_ok=True)
+        assert output.top_logprobs == pytest.approx(alternatives if top_logprobs else {}, abs=1e-5, nan_ok=True)
+
+
 @every_dtype
 def test_sampling_without_replacement_matches_repeated_sampling(dtype):
     sample_without_replacement = run_recipe("sample_without_replacement").sample_without_replacement
