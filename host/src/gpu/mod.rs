@@ -54,7 +54,7 @@ use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 use tuning::{ResolvedTable, Table};
 
-/// The advice in [`Error::DeviceCodeMissing`].
+/// The text with which [`Error::DeviceCodeMissing`] tells the user what to do.
 pub(crate) const MISSING_CODE_REMEDY: &str = "its sources were changed, and the modules not renewed: \
     run `cargo xtask device build` in the workspace, and build again";
 
@@ -81,6 +81,7 @@ pub struct Gpu {
     tuning_table: Option<Arc<ResolvedTable>>,
     /// A variant that overrides the planner and the tuning table for every call that it supports.
     pinned_variant: Option<Variant>,
+    /// Persistent counters from [`with_counters`](Self::with_counters), which save some launches a memset.
     counters: Option<Counters>,
     kernel_cache: Arc<KernelCache>,
     /// Whether kernels use [programmatic dependent launch](Self::with_dependent_launches).
@@ -150,6 +151,7 @@ impl Gpu {
         Ok(Self {
             stream,
             work_tracker,
+            // `Planner::H200` only supplies the default settings. The rest describes this device.
             planner: Planner { capability, limits, ..Planner::H200 },
             device_name,
             tuning_table: None,

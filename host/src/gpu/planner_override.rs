@@ -4,6 +4,9 @@ use super::Gpu;
 use cluster_topk_abi::plan::{Family, ServingMode, Variant};
 
 /// A variant, or one property of a variant, that the planner must use. The planner chooses everything else.
+///
+/// A *family* is a set of kernels that the planner treats alike, and a *variant* is one way to launch a
+/// family, such as with a given cluster width.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PlannerOverride {

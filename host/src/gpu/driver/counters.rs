@@ -1,4 +1,5 @@
-//! Persistent counters for divided launches, which the user can allocate to save a memset per call.
+//! Persistent counters through which the thread blocks that share a row coordinate. The user can allocate
+//! them to save a memset per call. See [`Counters`].
 
 use super::work_tracker::ResourceUsers;
 use super::{driver_error, memset_words, with_relaxed_capture};
@@ -30,10 +31,12 @@ const COUNTER_BYTES: u64 = ServingPlan::counter_bytes(Counters::MAX_SPLIT_ROWS);
 #[derive(Clone, Debug)]
 pub struct Counters(Arc<CounterAllocation>);
 
+/// The device memory that all clones of a [`Counters`] share.
 #[derive(Debug)]
 struct CounterAllocation {
     address: u64,
     context: Arc<CudaContext>,
+    /// The engines that have been given these counters. Their work must finish before the memory is freed.
     users: ResourceUsers,
 }
 

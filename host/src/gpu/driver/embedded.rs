@@ -33,7 +33,8 @@ pub(super) struct Cubin {
 /// A kernel that does nothing. A new engine loads it to test the driver, and to query the device's limits.
 pub(in crate::gpu) const EMPTY_KERNEL: KernelName = KernelName { module: "empty", entry: "empty" };
 
-// The generated file defines the lists `MODULES` and `CUBINS`.
+// The generated file defines the lists `MODULES` and `CUBINS`, and `MODULES_HASH`, which identifies this
+// build of the kernels.
 include!(concat!(env!("OUT_DIR"), "/modules.rs"));
 
 /// Returns whether this build contains any device code.

@@ -162,10 +162,11 @@ impl Function {
     ///
     /// # Safety
     ///
-    /// * `stream` must be live.
-    /// * `P` must be the type of the kernel's only parameter.
-    /// * `params` must describe live device memory of the stream's context, as the kernel's documentation
-    ///   requires.
+    /// * `stream` must be a live stream of the kernel's context. If it is null, that context must be current.
+    /// * `P` must be the type of the kernel's only parameter, or a `repr(C)` struct that begins with it.
+    /// * `params` must describe device memory of that context, as the kernel's documentation requires. The
+    ///   memory must stay live until the kernel has completed, and no other access may conflict with the
+    ///   kernel's.
     /// * `shape` must be a shape that the kernel was compiled for.
     pub(in crate::gpu) unsafe fn launch<P: Copy>(
         &self,

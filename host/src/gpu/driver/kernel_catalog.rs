@@ -10,7 +10,9 @@ use std::sync::LazyLock;
 pub(in crate::gpu) struct KernelInfo {
     pub(in crate::gpu) entry: String,
     pub(in crate::gpu) module: &'static str,
+    /// The maximum number of threads per block, from the `.maxntid` directive.
     pub(in crate::gpu) max_threads: u32,
+    /// Whether the kernel's module targets sm_90, the first architecture with clusters.
     pub(in crate::gpu) needs_cluster: bool,
 }
 

@@ -26,6 +26,7 @@ pub(super) fn extract_kernel(module: &str, entry: &str) -> Option<String> {
     if base_name == entry {
         return Some(text);
     }
+    // Rename the kernel, and insert the cluster width before the brace that opens its body.
     let with_fixed_width = format!("\n.reqnctapercluster {MAX_PORTABLE_CLUSTER_WIDTH}, 1, 1\n{{\n");
     Some(text.replace(base_name, entry).replacen("\n{\n", &with_fixed_width, 1))
 }
@@ -38,6 +39,7 @@ pub(super) fn extract_kernel(module: &str, entry: &str) -> Option<String> {
 /// that was slower for some shapes.
 pub(super) fn with_grid_dependency_wait(ptx: &str) -> String {
     const WAIT: &str = "\n{\n\tgriddepcontrol.wait;\n";
+    // `griddepcontrol` needs sm_90 and PTX 7.8. The wait becomes the first instruction of each kernel's body.
     let ptx = ptx.replacen(".target sm_80", ".target sm_90", 1).replacen(".version 7.4", ".version 7.8", 1);
     Vec::from_iter(ptx.split(ENTRY_DIRECTIVE).map(|kernel| kernel.replacen("\n{\n", WAIT, 1)))
         .join(ENTRY_DIRECTIVE)

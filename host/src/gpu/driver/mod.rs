@@ -1,6 +1,15 @@
 //! The interface to the CUDA driver: loads and launches the embedded kernels, and orders streams so that
 //! buffers stay alive.
 //!
+//! | modules | subject |
+//! | --- | --- |
+//! | `probe`, `platform` | query the device and the driver, and decide between cubins and PTX |
+//! | `embedded`, `numbering`, `kernel_text` | decompress the embedded code, and extract a kernel's PTX |
+//! | `modules`, `function` | load and cache the kernels of a context, and launch them |
+//! | `memory`, `stream_order`, `default_stream` | get the addresses of a call's buffers, and keep the buffers alive |
+//! | `work_tracker` | waits for running launches before kernels are unloaded or counters are freed |
+//! | `counters`, `sibling`, `graph` | persistent counters, an engine for a second stream, and the tuner's CUDA graphs |
+//!
 //! This file wraps the driver calls for which cudarc has no suitable safe function.
 #![allow(unsafe_code, reason = "calls the driver's C interface")]
 

@@ -102,9 +102,10 @@ impl KernelCache {
         })
     }
 
+    /// Returns the cache's record for the kernel `entry`, and adds an empty record if there is none.
     fn lazy_kernel(&self, entry: &str) -> Arc<LazyKernel> {
         let mut kernels = lock_ignoring_poison(&self.kernels);
-        // `entry` needs an owned `String`, so try `get` first to avoid allocating on every call.
+        // `HashMap::entry` needs an owned `String`, so try `get` first to avoid allocating on every call.
         kernels.get(entry).cloned().unwrap_or_else(|| kernels.entry(entry.into()).or_default().clone())
     }
 
@@ -174,6 +175,7 @@ impl KernelCache {
         })
     }
 
+    /// Returns the kernel `entry` of `module`, and loads it unless an earlier call has done so.
     fn load(&self, module: &str, entry: &str) -> Result<Arc<LoadedKernel>, Error> {
         let lazy_kernel = self.lazy_kernel(entry);
         let _loading = lock_ignoring_poison(&lazy_kernel.load_lock);
@@ -302,6 +304,7 @@ fn kernels_for_key_width(width: KeyWidth, has_clusters: bool) -> Result<Vec<(&'s
     let suffix = format!("_{}", width.bits());
     let mut kernels = Vec::new();
     for &EmbeddedModule { name, .. } in MODULES {
+        // These modules are named like modules for 32-bit keys, but calls with other keys use them too.
         let supports_every_width = matches!(name, "map_indices_32" | "pack_mask_32" | "route_32");
         if !name.ends_with(&suffix) && !supports_every_width {
             continue;

@@ -62,7 +62,8 @@ pub(in crate::gpu) fn query_limits(
     })
 }
 
-/// Queries [`DeviceLimits::max_active_clusters`]. `shared_bytes` is the maximum shared memory per block.
+/// Queries [`DeviceLimits::max_active_clusters`], whose element `i` is for clusters of `2^i` blocks.
+/// `shared_bytes` is the maximum shared memory per block.
 ///
 /// The numbers cannot be derived from the architecture, because they differ between GPU models, and between
 /// MIG slices of one GPU.
@@ -76,6 +77,7 @@ fn query_max_active_clusters(
         return Ok(clusters);
     }
     let max_width = capability.limits().map_or(MAX_CLUSTER_WIDTH, |limits| limits.max_cluster_width);
+    // An SM has `shared_bytes` plus the reserve of one block. A second block needs a reserve of its own.
     let half_bytes = shared_bytes.saturating_sub(SMEM_RESERVED_PER_BLOCK) / 2;
     for width in CLUSTER_WIDTHS.into_iter().filter(|&width| width <= max_width) {
         let one_block_per_sm =

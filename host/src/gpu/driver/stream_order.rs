@@ -47,8 +47,8 @@ pub(in crate::gpu) struct StreamOrder<'s> {
     owner_streams: ArrayVec<Arc<CudaStream>, MAX_BUFFERS>,
     /// cudarc's access event of each buffer, and the owner on which it will be recorded.
     access_events: ArrayVec<(&'s CudaEvent, Arc<CudaStream>), MAX_BUFFERS>,
-    /// The events to record on the engine's stream after the call: one for each cust `Scope` that lends it
-    /// buffers.
+    /// The events to record on the engine's stream after the call: one for each cust `Scope` that has
+    /// borrowed a buffer of the call.
     completion_events: ArrayVec<&'s CudaEvent, MAX_BUFFERS>,
 }
 
@@ -140,7 +140,7 @@ impl<'s> StreamOrder<'s> {
         for owner in &self.owner_streams {
             self.engine_stream.join(owner).map_err(driver_error("cuStreamWaitEvent"))?;
         }
-        // cust may have copied data into the lent buffers on the default stream since their scope began. A
+        // cust may have copied data into a scope's buffers on the default stream since the scope began. A
         // non-blocking stream has to wait for such copies explicitly.
         #[cfg(feature = "cust")]
         if !self.completion_events.is_empty() && !driver::is_blocking(self.engine_stream)? {

@@ -135,7 +135,9 @@ impl PendingWork {
             Self::BeforeEvent(event) => {
                 // SAFETY: `event` keeps its handle valid.
                 let waited = with_relaxed_capture(|| unsafe { result::event::synchronize(event.raw) });
-                // Any other error means that the context is lost, so none of its work is still running.
+                // The wait was prevented if the capture mode could not be changed, or if the event is part of
+                // a capture. Any other error means that the context is lost, so none of its work is still
+                // running.
                 !matches!(waited, Err(_) | Ok(Err(DriverError(CUresult::CUDA_ERROR_CAPTURED_EVENT))))
             }
             Self::Done => true,

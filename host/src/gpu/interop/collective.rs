@@ -37,8 +37,9 @@ impl Gpu {
         streams.wait_for_owners()
     }
 
-    /// Calls `work` with the device addresses of `workspace` and `table`. Whatever `work` enqueues is ordered
-    /// with the streams that own these two buffers, as for the buffers of an ordinary call.
+    /// Calls `work` with the device addresses of `workspace` and `table`, an optional read-only array that
+    /// the sharded call has uploaded. Whatever `work` enqueues is ordered with the streams that own these two
+    /// buffers, as for the buffers of an ordinary call.
     ///
     /// Call [`check_buffers`](Self::check_buffers) first.
     pub(crate) fn with_workspace(
@@ -91,15 +92,16 @@ impl Gpu {
     ///
     /// # Safety
     ///
-    /// Both ranges must be live memory of this device. Until the copy has completed, nothing else may write
-    /// the source or access the destination.
+    /// Both ranges must be live memory of this device, and must not overlap. Until the copy has completed,
+    /// nothing else may write the source or access the destination.
     pub(crate) unsafe fn copy_on_device(
         &self,
         source: u64,
         destination: u64,
         bytes: usize,
     ) -> Result<(), Error> {
-        // SAFETY: the caller guarantees that both ranges are live, and that no other access conflicts.
+        // SAFETY: the caller guarantees that both ranges are live and disjoint, and that no other access
+        // conflicts.
         unsafe { result::memcpy_dtod_async(destination, source, bytes, self.stream.cu_stream()) }
             .map_err(driver_error("cuMemcpyDtoDAsync"))
     }

@@ -136,7 +136,8 @@ impl Gpu {
     }
 }
 
-/// Makes `context` current, and returns the ordinal of its device. `context` must be that of a live stream.
+/// Makes `context` current, and returns the ordinal of its device. `context` must be the context of a live
+/// stream.
 fn device_ordinal(context: sys::CUcontext) -> Result<usize, Error> {
     // SAFETY: the only caller has just got this context from the driver, as the context of a live stream.
     unsafe { result::ctx::set_current(context) }.map_err(driver_error("cuCtxSetCurrent"))?;

@@ -250,6 +250,8 @@ pub(crate) fn run<K: Key>(
     // Reject a stream that is being captured before enqueuing anything. The capture would record the copies,
     // and the final wait would invalidate it.
     gpu.check_capture_state(LaunchMode::Eager)?;
+    // A call that writes no items or padding needs no GPU. Its only output is the item counts, which are all
+    // 0.
     if !shape.writes_rows() {
         if let Some(counts) = call.item_counts {
             counts.iter_mut().take(shape.num_segments).for_each(|count| *count = 0);

@@ -1,5 +1,8 @@
-//! Decides between a pinned variant, the tuning table's entry and the planner's choice. Recent decisions are
-//! cached per thread, because planning takes longer than all other host work of a call.
+//! Decides which *variant* runs a call, that is, which kernel with which launch configuration.
+//!
+//! There are three sources, in order of precedence: a variant that is *pinned* to the engine by a test, a
+//! benchmark or the tuner; the tuning table's entry; and the planner's choice. Recent decisions are cached
+//! per thread, because planning takes longer than all other host work of a call.
 
 use crate::gpu::tuning::{ResolvedTable, TableAdvice};
 use cluster_topk_abi::plan::{AuxiliaryLaunches, Choice, PlanError, Planner, Problem, Variant};
@@ -7,7 +10,8 @@ use cluster_topk_abi::selector::BackendOverride;
 use std::cell::RefCell;
 use std::ops::RangeInclusive;
 
-/// The number of cached decisions. A call with compaction uses up to three.
+/// The number of cached decisions. A call with compaction uses up to three: one for the whole call, and one
+/// for each inner call.
 ///
 /// `python/benches/gpu_overhead.py` times uncached calls by cycling through 40 shapes, so the capacity must
 /// stay below 40.
@@ -24,8 +28,8 @@ pub(super) struct VariantOverrides<'t> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::gpu) struct LaunchDecision {
     pub(in crate::gpu) choice: Choice,
-    /// Whether the inner selection of a compaction must use this variant too, instead of the planner's
-    /// choice.
+    /// Whether the inner selection of a compaction must use the variant in `choice`, instead of being planned
+    /// on its own. This is true if a pinned or tuned variant differs from the planner's choice.
     pub(super) overrides_inner_selection: bool,
     /// Whether the tuning table's entry was used or ignored; `None` if there is no entry for the call.
     pub(in crate::gpu) table_advice: Option<TableAdvice>,
@@ -51,6 +55,7 @@ struct CachedDecision {
 /// A ring buffer of recent decisions. It has a fixed size, because a call must not allocate.
 struct DecisionCache {
     entries: [Option<CachedDecision>; CACHE_CAPACITY],
+    /// The index of the entry that the next decision replaces.
     oldest_index: usize,
 }
 

@@ -1,5 +1,8 @@
 //! Decides whether a call runs on the column kernel, which selects a few items from each of many strided or
-//! short segments in one read.
+//! short segments, and reads each key only once.
+//!
+//! The kernel calls each segment a *column*, because it is made for segments whose keys are far apart while
+//! the keys of neighbouring segments are adjacent, as in the columns of a row-major matrix.
 
 use crate::gpu::lower::compact::writes_keys_separately;
 use crate::gpu::lower::{DeviceCall, DeviceShape, EligibleKeys, IndexerOptions, KthRegions};
@@ -20,7 +23,8 @@ pub(super) fn plan_columns(call: &DeviceCall, shape: &DeviceShape, sm_count: u32
         items: shape.max_k.min(shape.max_segment_size) as u32,
     };
     let has_mask = call.eligible.mask.is_some();
-    // If all keys of a row are selected in any order, the other kernels only copy them.
+    // If the segments are ordinary rows, and all of their keys are selected in any order, the other kernels
+    // only have to copy them.
     let only_copies_rows =
         columns.adjacent == 1 && columns.items == columns.len && !has_mask && !call.contract.is_sorted();
     if only_copies_rows || !columns.is_faster(has_mask) {

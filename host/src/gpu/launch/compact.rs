@@ -77,7 +77,8 @@ impl CompactionKernel {
                 for_each_segment(layout.blocks_per_segment, CollectMemory::kth_shared_bytes(threads))
             }
             Self::WriteItems | Self::WriteKeys => {
-                // Segments are interleaved in sets, and the last set also needs all of its threads.
+                // Adjacent threads work on adjacent segments, in sets whose size is a power of two. The last
+                // set needs all of its threads too, even if it has fewer segments.
                 let padded_segments =
                     shape.num_segments.next_multiple_of(1 << interleaved_segments_log2(shape));
                 map_indices::per_item_launch(padded_segments, write_threads_per_segment(shape)).shape
@@ -102,6 +103,8 @@ impl CompactionKernel {
         }
     }
 
+    /// Returns the kernel for blocks of `threads` threads. A kernel that ends in `_t32` is compiled for a
+    /// single warp.
     const fn kernel_name(self, width: cluster_topk_abi::key_order::KeyWidth, threads: u32) -> KernelName {
         match (self, threads) {
             (Self::CountEligible | Self::Collect, 32) => kernel_for!(width, "compact", "_collect_t32"),
@@ -147,7 +150,8 @@ fn transpose_tile(layout: &CompactionLayout, shape: &DeviceShape) -> TransposeTi
     TransposeTile::new(shape.max_segment_size as u32, transposed_axis(layout).inner_size)
 }
 
-/// Returns [`WriteItemsParams::interleaved_segments_log2`]. Up to 32 segments are interleaved, so that a warp
+/// Returns [`WriteItemsParams::interleaved_segments_log2`]. Segments along an axis have adjacent outputs, so
+/// adjacent threads take adjacent segments. Up to 32 segments are interleaved in this way, so that a warp
 /// writes a whole 32-byte sector even if an element has only one byte.
 fn interleaved_segments_log2(shape: &DeviceShape) -> u32 {
     shape.axis.inner_size.clamp(1, 32).next_power_of_two().ilog2()
@@ -277,6 +281,7 @@ impl CompactionParamsBuilder<'_> {
         self.write_params(call)
     }
 
+    /// Returns the parameters of `WriteKeys`, which writes only the key output, with that output's own pitch.
     fn write_keys_params(&self) -> WriteItemsParams {
         let mut call = self.lowered.params;
         let fill_len = if self.call.indexer.fills_to_pitch { self.shape.keys_pitch } else { 0 };

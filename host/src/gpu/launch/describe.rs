@@ -16,6 +16,8 @@ use crate::plan::{
 use cluster_topk_abi::plan::{Choice, ColumnPlan, FamilyDescription, LaunchStyle, SortLaunch};
 
 impl Gpu {
+    /// Plans a call on device buffers, and returns its public plan. `reason` says why the GPU engine was
+    /// chosen.
     pub(crate) fn plan<K: Key>(
         &self,
         call: &Call<'_, '_, K, DeviceMemory>,
@@ -85,6 +87,7 @@ impl Gpu {
         }
     }
 
+    /// Describes a call that runs a selection kernel, with or without a compaction.
     fn describe_selection(&self, planned: &PlannedCall, spec: &EnvSpec) -> GpuPlan {
         let steps = planned.steps();
         let choice = &planned.selection.choice;
@@ -155,6 +158,8 @@ impl Gpu {
 
     fn describe_clusters(&self, choice: &Choice) -> ClusterPlan {
         let Choice { launch, problem, .. } = *choice;
+        // Only the cluster radix kernel has a `radix_plan`. The other cluster kernels are described as
+        // reading a single chunk per block, once.
         let gather_plan = ClusterPlan {
             width_reason: WidthReason::ReadsOnce,
             waves: None,
@@ -221,7 +226,7 @@ fn preferred_workspace_bytes(planned: &PlannedCall, steps: &Steps) -> Option<u64
     // `None` compares less than any `Some`.
     let for_selections = for_main_selection.max(for_index_sort);
     let Some(layout) = compaction else { return for_selections.max(for_table_entry) };
-    // The inner calls' workspace follows the compaction's own parts.
+    // The inner calls' workspace follows the compaction's own arrays.
     let for_selections = for_selections.map(|bytes| bytes.saturating_add(layout.inner_workspace_offset));
     let preferred = for_selections.max(for_table_entry)?;
     Some(preferred.max(steps.workspace_bytes()))

@@ -1,5 +1,5 @@
-//! Launches the kernels that are not part of a selection, such as sampling or routing. They run alone, or
-//! before or after selections with which they share a workspace.
+//! Launches the kernels of [jobs](crate::Job) other than a plain selection, such as sampling or routing.
+//! These kernels run alone, or before or after selections with which they share a workspace.
 #![allow(unsafe_code, reason = "launches kernels, and creates views of raw device addresses")]
 
 use super::map_indices::{PerItemLaunch, per_item_launch};
@@ -52,8 +52,10 @@ impl Gpu {
         self.planner.limits.sm_count
     }
 
-    /// Returns the plan of a job that consists of a single launch. `worker`, `why` and `keys_per_worker`
-    /// become the [`GpuPlan`] fields with those names.
+    /// Returns the plan of a job that consists of a single launch.
+    ///
+    /// `worker` says which threads handle a row, such as "a block per row", and `why` gives the reason for
+    /// that choice. They and `keys_per_worker` become the [`GpuPlan`] fields with the same names.
     pub(crate) fn describe_single_launch(
         &self,
         kernel: KernelName,
@@ -340,6 +342,7 @@ impl WorkspaceAllocator {
         self.capacity.is_some_and(|capacity| capacity < self.used_bytes)
     }
 
+    /// Allocates `len` elements, aligned to [`SortWorkspace::ALIGN`] bytes.
     pub(crate) fn allocate<T>(&mut self, len: usize) -> RawBuffer<T> {
         let address = self.address.wrapping_add(self.used_bytes as u64);
         let end = self.used_bytes.saturating_add(len.saturating_mul(size_of::<T>()));

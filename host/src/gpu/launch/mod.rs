@@ -6,13 +6,14 @@
 //!    [`choices`].
 //! 2. [`steps`] turns the choice into a list of *steps*: memory fills and kernel launches.
 //! 3. [`run`] loads the kernels of the steps and enqueues the steps, with the parameters from [`params`].
-//!    [`describe`] reports them as a [`Plan`](crate::plan::Plan) instead.
+//!    [`describe`] reports them as a [`Plan`](crate::plan::Plan) instead, in which `path` explains why a
+//!    call does not take the fast path.
 //!
 //! [`columns`], [`compact`], [`map_indices`], [`short_columns`] and [`sort`] define particular steps.
 //! *Compaction* and its *inner calls* are explained in [`lower::compact`](super::lower::compact).
 //!
 //! [`kernel_launch`] launches kernels that are not part of a selection, such as those of [`pack_mask`],
-//! [`route`] and [`whole_rows`].
+//! [`route`] and [`whole_rows`]. [`shard_candidates`] launches the copies of a call across several GPUs.
 
 mod choices;
 mod columns;

@@ -45,7 +45,8 @@ impl Gpu {
         let required_bytes = layout.required_bytes();
         check_buffer_len(BufferName::Mask, required_bytes, booleans.len)?;
         check_buffer_len(BufferName::Mask, word_count, words.len)?;
-        let inner = checked_segment_count(inner as i128, 1)?;
+        let cluster_width = 1;
+        let inner = checked_segment_count(inner as i128, cluster_width)?;
         // The limit is never reached: no device has enough memory for more words than a grid has threads.
         let blocks = (word_count as u64).div_ceil(PackMaskParams::THREADS.into()).min(MAX_GRID_BLOCKS);
 
@@ -62,8 +63,9 @@ impl Gpu {
             mask_out: launch.bind_output(BufferName::Mask, &mut words, word_count as usize)?.address,
         };
         launch.finish_binding(&WorkspaceAllocator::NONE)?;
+        let shared_bytes = 0;
         // SAFETY: `finish_binding` has succeeded, each word has a thread, and both buffers were checked to be
         // long enough. The caller guarantees what a capture requires.
-        unsafe { launch.launch(blocks as u32, [PackMaskParams::THREADS, 0], &params) }
+        unsafe { launch.launch(blocks as u32, [PackMaskParams::THREADS, shared_bytes], &params) }
     }
 }

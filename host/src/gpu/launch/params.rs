@@ -35,10 +35,14 @@ pub(in crate::gpu) struct LoweredCall<'p> {
     whole_call: LoweredParams,
     /// The parameters of the main selection. They differ from `whole_call` only if the call uses compaction.
     selection_params: KernelParams,
+    /// The parameters of the inner call that sorts the selected positions, if there is one.
     index_sort_params: Option<KernelParams>,
 }
 
 impl<'p> LoweredCall<'p> {
+    /// Checks the addresses of a planned call, and [lowers](lower) it and its inner calls.
+    ///
+    /// `workspace_bytes` is the size that the call's steps need. If it is 0, the workspace is not checked.
     pub(in crate::gpu) fn new(planned: &'p PlannedCall, workspace_bytes: u64) -> Result<Self, Error> {
         let PlannedCall { call, shape, selection, compaction, index_sort, .. } = planned;
         let whole_call = lower(call, shape, workspace_bytes)?;
@@ -141,8 +145,10 @@ impl<'p> LoweredCall<'p> {
         AnyKernelParams::Select(call)
     }
 
-    /// Returns the memory through which the blocks of a divided launch communicate. It uses the engine's
-    /// persistent [`Counters`] if there are any, and counters at the start of the workspace otherwise.
+    /// Returns the memory through which the blocks of a divided launch communicate when they share a row.
+    ///
+    /// It consists of counters, and of *slabs* that hold the blocks' candidates. The counters are the
+    /// engine's persistent [`Counters`] if there are any, and are at the start of the workspace otherwise.
     const fn split_row_exchange(&self, launch: &SelectionLaunch, workspace: u64) -> SplitRowExchange {
         let slabs = workspace + launch.zeroed_bytes;
         match self.planned.counters_address {

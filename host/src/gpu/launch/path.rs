@@ -1,4 +1,5 @@
-//! Reports whether a planned call takes the fast path or the prefill kernel, and if not, why not.
+//! Reports whether a planned call takes the serving kernel's fast path or the prefill kernel, and if not, why
+//! not.
 
 use super::planned::PlannedCall;
 use crate::gpu::Gpu;
@@ -8,6 +9,8 @@ use cluster_topk_abi::plan::ServingExclusion;
 use cluster_topk_abi::selector::BackendOverride;
 
 impl Gpu {
+    /// Returns the path that the call takes. If that is neither of the two, the result names the first
+    /// [`Obstacle`] to the fast path, if there is one.
     pub(super) fn kernel_path(&self, planned: &PlannedCall, backend: BackendOverride) -> KernelPath {
         let PlannedCall { call, shape, problem, selection, compaction, .. } = planned;
         // If the keys are transposed, report the path of the inner selection, which runs on ordinary rows.

@@ -1,5 +1,12 @@
-//! Chooses the kernels of a call: describes the call to the planner, and plans its compaction if it needs
-//! one.
+//! Chooses the kernels of a call. [`Gpu::plan_kernels`] is the entry point, and picks one of four ways to run
+//! it:
+//!
+//! * The [column kernel](super::columns), for a few items from each of many strided or short segments.
+//! * A single launch that sorts a few [short columns](super::short_columns).
+//! * A selection kernel that reads and writes the caller's buffers itself. The planner chooses it from a
+//!   [`Problem`], which describes the call.
+//! * A [compaction](crate::gpu::lower::compact), if the call has options that the chosen kernel does not
+//!   apply. Its inner calls are planned separately.
 
 use super::choices::{self, LaunchDecision, VariantOverrides};
 use super::columns::plan_columns;
@@ -124,12 +131,15 @@ impl Gpu {
             return None;
         }
         let plan = plan_columns(call, shape, self.sm_count())?;
-        // A few short columns are sorted faster than long lists are merged.
+        // Each thread of the column kernel keeps a list of its best items, and the lists are merged. If they
+        // are long, it is faster to sort a few short columns completely.
         let short_columns =
             layout.and_then(|layout| ShortColumnsLaunch::for_call(call, shape, layout, self.sm_count()));
         let prefers_sorting = !plan.columns.has_short_lists() && short_columns.is_some();
-        // Other kernels can read interleaved rows without a workspace. Along an axis they need a larger one,
-        // so there the call fails with the size that the column kernel needs.
+        // If the workspace is too small for the column kernel, rows fall back to the other kernels, which can
+        // read them in place. Segments along an axis cannot fall back, because their transposition needs an
+        // even larger workspace, and no other kernel reads a mask of booleans. Such calls keep this plan, so
+        // that their error reports the size that the column kernel needs.
         let can_do_without_workspace = shape.axis.inner_size == 1 && call.eligible.booleans.is_none();
         let lacks_workspace = plan.workspace_bytes() > workspace_bytes && can_do_without_workspace;
         (!prefers_sorting && !lacks_workspace).then_some(plan)
@@ -145,14 +155,15 @@ impl Gpu {
         columns: ColumnPlan,
     ) -> Result<PlannedCall, Error> {
         let problem = problem_for_call(&call, &shape, layout.as_ref());
-        // The planner's choice does not run, but it heads the list of the call's variants.
+        // The planner's choice does not run. It is still needed by `Gpu::all_variants`, which lists it first.
         let overrides = VariantOverrides { pinned_variant: None, table: None };
         let decision = choices::choose_cached(&self.planner, overrides, &problem, spec.backend, u64::MAX)
             .map_err(from_plan_error)?;
         Ok(PlannedCall { columns: Some(columns), ..self.direct_call(call, shape, problem, decision) })
     }
 
-    /// Returns the plan of a call that consists of the launches in `decision`.
+    /// Returns the plan of a *direct* call, which has no compaction and consists of the launches in
+    /// `decision`.
     fn direct_call(
         &self,
         call: DeviceCall,
@@ -222,6 +233,7 @@ impl Gpu {
     ) -> Result<(), Error> {
         let PlannedCall { call, shape, decision, .. } = planned;
         let inner_workspace_bytes = workspace_bytes.saturating_sub(layout.inner_workspace_offset);
+        // The inner call has no options, so its variant needs no auxiliary launches.
         let pinned_variant = if decision.overrides_inner_selection {
             Some(Variant { uses_auxiliary_launches: false, ..decision.choice.variant })
         } else {
@@ -327,6 +339,7 @@ fn problem_for_call(call: &DeviceCall, shape: &DeviceShape, layout: Option<&Comp
     problem
 }
 
+/// Returns the properties of a call, other than its size, that decide which kernels support it.
 fn call_flags(call: &DeviceCall, shape: &DeviceShape, layout: Option<&CompactionLayout>) -> CallFlags {
     let DeviceCall { contract, eligible, indexer, kth, .. } = call;
     let flag = |flag, is_set| if is_set { flag } else { CallFlags::empty() };

@@ -16,8 +16,8 @@ use cluster_topk_abi::policy::RouterBlockPolicy;
 const BLOCK_PER_TOKEN_KERNEL: KernelName = KernelName { module: "route_32", entry: "route_32_by_block" };
 
 /// The number of threads of the block-per-token kernel that one SM can run at once, on every GPU. If the
-/// tokens need more than one wave, the warp-per-token kernel is faster, because it executes fewer
-/// instructions.
+/// blocks of all tokens cannot run at once, in a single *wave*, the warp-per-token kernel is faster, because
+/// it executes fewer instructions.
 const WAVE_THREADS_PER_SM: u64 = 1024;
 
 /// Returns whether small batches of this router should get one block per token. A block has one thread per
@@ -36,6 +36,7 @@ struct WarpPerTokenKernel {
 
 impl WarpPerTokenKernel {
     fn for_shape(shape: RouterShape) -> Self {
+        // The 32 lanes are divided evenly among the groups, whose number is rounded up to a power of two.
         let lanes_per_group = 32 / shape.groups.next_power_of_two();
         let (entry, experts_per_lane) = match shape.group_size().div_ceil(lanes_per_group) {
             ..=4 => ("route_32x4", 4),
@@ -158,7 +159,8 @@ impl Gpu {
             is_bf16: (score_type == KeyType::BF16).into(),
             is_aligned: 0,
         };
-        // The addresses of the scores and the biases, in elements.
+        // The kernel needs to know whether the scores and the biases of every group are aligned to four
+        // elements. Convert both addresses to elements, of which a bias has 4 bytes.
         let first_score = params.scores / score_bytes as u64;
         let first_bias = params.bias / 4;
         let is_aligned = first_score.is_multiple_of(4)
@@ -166,9 +168,9 @@ impl Gpu {
             && params.group_size.is_multiple_of(4);
         params.is_aligned = is_aligned.into();
         launch.finish_binding(&WorkspaceAllocator::NONE)?;
-        // SAFETY: `finish_binding` has succeeded, and the shape was computed for this kernel. The buffers of
-        // a `RouteCall` are already checked to be long enough, and the caller guarantees what a capture
-        // requires.
+        // SAFETY: `finish_binding` has succeeded, and the shape was computed for this kernel. Both kernels
+        // take `RouteParams`. The buffers of a `RouteCall` are already checked to be long enough, and the
+        // caller guarantees what a capture requires.
         unsafe { launch.launch(blocks, [threads, shared_bytes], &params) }
     }
 }

@@ -16,6 +16,7 @@ use cluster_topk_abi::plan::LaunchShape;
 use cudarc::driver::sys::CUstream;
 
 impl Gpu {
+    /// Plans a call and loads its kernels, so that it can be captured. This enqueues nothing.
     pub(crate) fn prepare<K: Key>(
         &self,
         call: &Call<'_, '_, K, DeviceMemory>,
@@ -86,6 +87,8 @@ impl Gpu {
         self.stream.context().bind_to_thread().map_err(driver_error("cuCtxSetCurrent"))
     }
 
+    /// Plans, validates and enqueues a call. Only [`capture`](Self::capture) may pass
+    /// [`LaunchMode::Captured`], because its caller has to keep the buffers alive.
     #[allow(unsafe_code, reason = "launches kernels")]
     fn enqueue<K: Key>(
         &self,
@@ -146,10 +149,12 @@ impl Gpu {
         call.workspace = None;
         let mut streams = StreamOrder::new(&self.stream, mode);
         acquire_buffers(&mut call, &mut device_call, &mut streams)?;
-        let counts = lower(&device_call, &shape, 0)?.params.options.item_counts;
+        let workspace_bytes = 0;
+        let counts = lower(&device_call, &shape, workspace_bytes)?.params.options.item_counts;
         streams.wait_for_owners()?;
-        // SAFETY: `DeviceShape::from_call` checked that there is a count for each segment, and `lower`
-        // checked their alignment. `streams` orders the fill with the stream that owns the buffer.
+        // SAFETY: `DeviceShape::from_call` checked that there is a 4-byte count for each segment, and `lower`
+        // checked their alignment. `streams` orders the fill with the stream that owns the buffer. For a
+        // graph, and for a raw address, the caller of the `unsafe` function guarantees the lifetime instead.
         unsafe { driver::memset_words(self.stream.cu_stream(), counts, 4 * shape.num_segments, 0) }
     }
 }
@@ -159,9 +164,12 @@ impl Steps {
     ///
     /// # Safety
     ///
-    /// `self`, `functions` and `lowered` must come from the same planned call, and `stream` must be a live
-    /// stream of the engine's context. The call's buffers must stay alive until the steps have run, and all
-    /// other accesses to them must be ordered with `stream`.
+    /// * `self`, `functions` and `lowered` must come from the same planned call.
+    /// * `lowered` must have been created for [`workspace_bytes`](Self::workspace_bytes), so that the length
+    ///   of the workspace has been checked.
+    /// * `stream` must be a live stream of the engine's context, and that context must be current.
+    /// * The call's buffers, including its workspace, must stay alive until the steps have run, and all other
+    ///   accesses to them must be ordered with `stream`.
     #[allow(unsafe_code, reason = "launches kernels")]
     pub(in crate::gpu) unsafe fn enqueue(
         &self,

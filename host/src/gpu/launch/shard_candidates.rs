@@ -15,14 +15,16 @@ use cluster_topk_abi::key_order::KeyWidth;
 use cluster_topk_abi::params::{RegularSamples, ShardCandidateParams};
 use cluster_topk_abi::plan::{KernelName, LaunchShape};
 
-/// The keys that were sampled from the sorted lists of all ranks. The kernel uses them to decide which of
-/// this rank's items are candidates.
+/// The keys that were sampled from the *lists* of all ranks. A list is the sorted items that one rank has
+/// selected from its shard of a segment. The kernel uses the samples to decide which of this rank's items may
+/// be among the best of all ranks.
 #[derive(Clone, Copy)]
 pub(crate) struct ShardSamples {
+    /// Which items of each list were sampled.
     pub(crate) samples: RegularSamples,
     /// The index of this rank.
     pub(crate) rank: usize,
-    /// The device address of the sampled keys.
+    /// The device address of the sampled keys: `samples.max_per_list` slots for each rank, for each segment.
     pub(crate) sample_keys: u64,
     /// The device address of one `u32` per rank: the number of items in that rank's lists.
     pub(crate) list_lengths: u64,
@@ -59,11 +61,12 @@ impl Gpu {
     ///
     /// # Safety
     ///
+    /// * The engine's context must be current.
     /// * If `mode` is [`LaunchMode::Captured`], the conditions of [`Self::capture`] apply.
-    /// * The addresses in `shard_samples` must point to live memory of this device, which nothing else uses
-    ///   until the copy has completed.
+    /// * The addresses in `shard_samples` must point to aligned, live arrays on this device, with the lengths
+    ///   that [`ShardSamples`] documents. Nothing else may use them until the copy has completed.
     /// * Each output row must have space for everything that is copied to it. With `shard_samples`, that
-    ///   means the candidates of all ranks.
+    ///   means [`RegularSamples::max_candidates`] slots, for the candidates of all ranks.
     pub(crate) unsafe fn copy_shard_candidates<K: Key>(
         &self,
         mut call: Call<'_, '_, K, DeviceMemory>,
@@ -75,7 +78,8 @@ impl Gpu {
         let shape = DeviceShape::from_call(&device_call)?;
         let mut streams = StreamOrder::new(&self.stream, mode);
         acquire::acquire_buffers(&mut call, &mut device_call, &mut streams)?;
-        let call = lower(&device_call, &shape, 0)?.params;
+        let workspace_bytes = 0;
+        let call = lower(&device_call, &shape, workspace_bytes)?.params;
         let blocks_per_segment = blocks_per_segment(call.num_segments, shape.max_segment_size);
         // If the address of the sampled keys is 0, the kernel copies whole lists and ignores the other
         // fields.

@@ -11,8 +11,8 @@ use cluster_topk_abi::key_order::{KeyWidth, Magnitude};
 use cluster_topk_abi::params::{CollectedKeys, Flags, KernelParams, WriteItemsParams};
 use cluster_topk_abi::plan::{KernelName, LaunchShape};
 
-/// Returns the maximum number of blocks per SM for which sorting whole columns is faster than transposing
-/// them and selecting.
+/// Returns the maximum number of blocks per SM that the launch may have. With more columns than those blocks
+/// can sort, it is faster to transpose the columns and select from the rows.
 const fn max_blocks_per_sm(width: KeyWidth, slots_per_segment: u32) -> u64 {
     if matches!(width, KeyWidth::W64) && slots_per_segment > 128 { 1 } else { 2 }
 }

@@ -18,8 +18,9 @@ pub(super) const fn first_launch_params(
     GridSortParams { sort: sort_params, exchange: address + sort.exchange_offset }
 }
 
-/// Returns the parameters of the sort's [tail launch](SortLaunch::tail_launch), or `None` if it has none. The
-/// kernel sees the remaining segments as a complete call.
+/// Returns the parameters of the sort's [tail launch](SortLaunch::tail_launch), which sorts the segments that
+/// the first launch leaves. Returns `None` if there is no such launch. The kernel sees the remaining segments
+/// as a complete call.
 pub(super) fn tail_launch_params(
     call: KernelParams,
     sort: &SortLaunch,
@@ -37,7 +38,7 @@ pub(super) fn tail_launch_params(
 /// memory that the whole call may access.
 fn skip_segments(call: KernelParams, count: u32) -> KernelParams {
     let segments = u64::from(count);
-    let skip_values = |source: ScalarSource| match source.form {
+    let skip_scalars = |source: ScalarSource| match source.form {
         ScalarForm::Immediate | ScalarForm::Deferred => source,
         ScalarForm::DeferredSequence => ScalarSource {
             address: source.address + segments * u64::from(source.element_type.bytes()),
@@ -63,9 +64,9 @@ fn skip_segments(call: KernelParams, count: u32) -> KernelParams {
         keys_len: call.keys_len - skipped_keys,
         keys_out: call.keys_out + skipped_slots * key_bytes,
         values_out: call.values_out + skipped_slots * value_bytes,
-        size: skip_values(call.size),
-        k: skip_values(call.k),
-        offsets: skip_values(call.offsets),
+        size: skip_scalars(call.size),
+        k: skip_scalars(call.k),
+        offsets: skip_scalars(call.offsets),
         num_segments: call.num_segments - count,
         ..call
     }

@@ -12,6 +12,9 @@ use cluster_topk_abi::selector::Backend;
 use std::ops::Range;
 
 /// The steps of a call, in the order in which they are enqueued.
+///
+/// A compaction that sorts by index has the most steps: up to two launches before its selections, a fill,
+/// three steps for the main selection, five for the index sort, and five launches after them.
 #[derive(Default)]
 pub(in crate::gpu) struct Steps(pub(super) ArrayVec<Step, 16>);
 
@@ -35,6 +38,7 @@ pub(super) enum StepAction {
 /// The purpose of a launch, which determines its parameters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LaunchKind {
+    /// Runs the selection kernel.
     Select(SelectionRole),
     /// The [warp kernel](Choice::short_row_launch) that handles the short rows before the selection kernel
     /// runs.
@@ -43,11 +47,13 @@ pub(super) enum LaunchKind {
     Sort(SelectionRole),
     /// Sorts [the last segments](SortLaunch::tail_launch), if the first sort launch does not cover them all.
     SortTail(SelectionRole),
+    /// Runs one of the kernels before or after the inner calls of a compaction.
     Compaction(compact::CompactionKernel),
     /// Applies the index offset and the page table to the selected indices.
     MapIndices,
     /// Selects from short columns and writes their items, without any other launch.
     ShortColumns,
+    /// Runs one of the column kernel's launches, of which there are up to two.
     Columns(ColumnPass),
 }
 
@@ -178,8 +184,8 @@ impl PlannedCall {
             if has_workspace { start.saturating_add(choice.selection_workspace_offset()) } else { start };
         let workspace = byte_range(kernel_start, workspace_bytes);
 
-        // A divided launch needs no fill if the engine has persistent `Counters`, which it uses instead of
-        // counters in the workspace.
+        // A *divided* launch of the serving kernel splits long rows among blocks, which coordinate through
+        // counters. If the engine has persistent `Counters`, the launch uses those and needs no fill.
         let uses_counters = family.is_serving() && self.counters_address.is_some();
         if !uses_counters {
             steps.push_fill(byte_range(kernel_start, zeroed_bytes), 0);
@@ -197,6 +203,7 @@ impl PlannedCall {
 /// Adds the steps of a sort whose workspace begins at the byte offset `start`.
 fn add_sort(steps: &mut Steps, role: SelectionRole, sort: SortLaunch, start: u64) {
     let SortLaunch { kernel, shape, exchange_offset, workspace_bytes, .. } = sort;
+    // The blocks of a segment communicate through the end of the sort's workspace, which must start as zero.
     steps.push_fill(byte_range(start.saturating_add(exchange_offset), workspace_bytes - exchange_offset), 0);
     steps.push_launch(LaunchKind::Sort(role), kernel, shape, byte_range(start, workspace_bytes));
     if let Some(SortTailLaunch { shape, .. }) = sort.tail_launch {

@@ -1,7 +1,8 @@
 //! Launches the kernels that process whole rows of logits, for sampling, filtering or a log-softmax.
 //!
-//! A short row gets a *team* of threads, which holds the row in registers. A long row gets a block or a
-//! cluster.
+//! A short row gets a *team*: some of the threads of one block, which hold the row in their registers. A long
+//! row gets a whole block or a cluster. The `plan_…` methods of [`Gpu`] make that choice, and return it as a
+//! [`WholeRowLaunch`].
 #![allow(unsafe_code, reason = "launches kernels")]
 
 use crate::error::Error;
@@ -16,7 +17,8 @@ use cluster_topk_abi::plan::{
 };
 use cluster_topk_abi::policy::ClusterSizing;
 
-/// The cost of the steps that do not depend on the row length, in units of the time to process one logit.
+/// The time of a block's work that does not depend on the row length, in units of the time to process one
+/// logit.
 const FIXED_COST: u64 = 16_000;
 /// The additional cost of the exchanges between the blocks of a cluster, in the units of [`FIXED_COST`].
 const CLUSTER_COST: u64 = 8_000;
@@ -36,8 +38,11 @@ pub(crate) struct WholeRowKernels {
     pub(crate) cluster_kernel: KernelName,
 }
 
-/// The filters whose cutoffs a team may have to find by bisection. Each filter makes teams slower, whereas a
-/// block takes nearly the same time for any short row. The filters therefore affect which kernel is chosen.
+/// The sampling filters whose *cutoffs* a team may have to find by bisection. A cutoff identifies the last
+/// token that passes a filter.
+///
+/// Each filter makes teams slower, whereas a block takes nearly the same time for any short row. The filters
+/// therefore affect which kernel is chosen.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct BisectedFilters {
     pub(crate) has_top_k: bool,
@@ -73,8 +78,9 @@ pub(crate) struct WholeRowLaunch {
 }
 
 impl Gpu {
-    /// Plans a kernel that searches each row for its top-k and top-p cutoffs. `dimensions` is `[rows,
-    /// length]`.
+    /// Plans a kernel that searches each row for its top-k and top-p cutoffs.
+    ///
+    /// `dimensions` is `[rows, length]`.
     pub(crate) fn plan_cutoff_search(
         &self,
         kernels: WholeRowKernels,
@@ -188,7 +194,8 @@ impl WholeRowLaunch {
 /// Returns the layout of the teams, or `None` if blocks are faster for rows of this length.
 ///
 /// With many rows, a team is the smallest that can hold a row, which minimises the total number of
-/// instructions. With few rows, teams are larger, until each thread has only one chunk of logits.
+/// instructions. With few rows, teams are larger, until each thread has only [`TeamLayout::ITEMS_PER_CHUNK`]
+/// logits.
 fn choose_team_layout(
     limits: &DeviceLimits,
     [rows, length]: [u64; 2],
@@ -198,6 +205,7 @@ fn choose_team_layout(
     if length > filters.max_team_row_len(rows, sm_count) {
         return None;
     }
+    // The team size with which all teams together keep every SM busy, rounded down to a power of two.
     let threads_to_fill_gpu = (sm_count * THREADS_TO_FILL_SM / rows.max(1)).max(1).isolate_highest_one();
     let max_useful_threads =
         length.div_ceil(TeamLayout::ITEMS_PER_CHUNK.into()).min(TeamLayout::MAX_THREADS.into());
@@ -205,7 +213,8 @@ fn choose_team_layout(
 }
 
 /// Returns the cluster width with the lowest estimated time, among the widths that the device and the cluster
-/// caps allow. Clusters that cannot all run at once are assumed to run in waves.
+/// caps allow. If the clusters cannot all run at once, they are assumed to run in consecutive *waves* that
+/// each take the same time.
 fn fastest_cluster_width(planner: &Planner, rows: u64, length: u64) -> u32 {
     let Planner { limits, policy, .. } = planner;
     let is_allowed = |&width: &u32| {
@@ -213,6 +222,7 @@ fn fastest_cluster_width(planner: &Planner, rows: u64, length: u64) -> u32 {
             && u64::from(width) * MIN_LOGITS_PER_BLOCK <= length
             && u64::from(width) * rows <= i32::MAX as u64
     };
+    // The width in the second field breaks ties in favour of the narrower cluster.
     let time = |&width: &u32| {
         let wave_time = length / u64::from(width) + FIXED_COST + if width > 1 { CLUSTER_COST } else { 0 };
         (

@@ -26,8 +26,11 @@ use cluster_topk_abi::policy::{CollectMemory, SortWorkspace};
 /// The contract of the inner call that sorts the positions. Positions are distinct, so there are no ties.
 const INDEX_SORT_CONTRACT: Contract = Contract { ordering: OutputOrdering::Sorted, ..Contract::WEAKEST };
 
-/// The maximum length of masked segments for which each collecting block can count the eligible keys before
-/// its part itself. For longer segments, a separate launch counts the keys first.
+/// The longest masked segment that is collected without a separate counting launch: 16 tiles of a block of
+/// 256 threads.
+///
+/// Each collecting block copies one *part* of a segment, and needs the number of eligible keys before that
+/// part to know where to write. Up to this length, the block counts those keys itself.
 const MAX_LEN_WITHOUT_COUNT_PASS: u64 = 16 * CollectMemory::keys_per_tile(256) as u64;
 
 /// The number of selected items that each block examines in the search for the k-th key.
@@ -37,14 +40,16 @@ const ITEMS_PER_FIND_BLOCK: u64 = 4096;
 /// launches would cost more than they save.
 const MIN_KEYS_TO_TRANSPOSE: u64 = 1 << 18;
 
-/// This limit is higher than the number of blocks that can run at once.
+/// The maximum number of blocks that collect one segment's keys, or search for its k-th key. More would not
+/// help, because the limit is already higher than the number of blocks that can run at once.
 const MAX_BLOCKS_PER_SEGMENT: u64 = 1024;
 
 /// Returns the number of blocks that collect the keys of one segment. `total_keys` is the maximum number of
 /// keys in all segments together.
 ///
-/// The longest segment could use one block per tile. If the lengths are in device memory, however, most
-/// segments may be much shorter, so the result is limited to avoid launching too many idle blocks.
+/// A *tile* is the keys that a block processes per iteration, and the longest segment could use one block per
+/// tile. If the lengths are in device memory, however, most segments may be much shorter, so the result is
+/// limited to avoid launching too many idle blocks.
 fn collect_blocks_per_segment(shape: &DeviceShape, total_keys: u64) -> u64 {
     /// Up to this many blocks cost little, even if they have nothing to do.
     const MAX_IDLE_BLOCKS: u64 = 4096;
@@ -57,15 +62,15 @@ fn collect_blocks_per_segment(shape: &DeviceShape, total_keys: u64) -> u64 {
     max_tiles.min(affordable_blocks).clamp(1, MAX_BLOCKS_PER_SEGMENT)
 }
 
-/// Assigns consecutive, aligned offsets to the parts of a workspace.
+/// Assigns consecutive, aligned offsets to the arrays in a workspace.
 #[derive(Default)]
 struct LayoutBuilder {
-    /// The byte offset of the next part. It saturates on overflow, which gives a size that no workspace has.
+    /// The byte offset of the next array. It saturates on overflow, which gives a size that no workspace has.
     end: u64,
 }
 
 impl LayoutBuilder {
-    /// Adds a part of `count` elements, and returns its byte offset.
+    /// Adds an array of `count` elements, and returns its byte offset.
     const fn add(&mut self, count: u64, element_bytes: u64) -> u64 {
         const ALIGN_MASK: u64 = SortWorkspace::ALIGN - 1;
         let start = self.end;
@@ -74,7 +79,8 @@ impl LayoutBuilder {
         start
     }
 
-    /// Adds a part that has `count` elements if `is_needed`, and is empty otherwise. Returns its byte offset.
+    /// Adds an array that has `count` elements if `is_needed`, and is empty otherwise. Returns its byte
+    /// offset.
     const fn add_if(&mut self, is_needed: bool, count: u64, element_bytes: u64) -> u64 {
         self.add(if is_needed { count } else { 0 }, element_bytes)
     }
@@ -109,13 +115,14 @@ pub(in crate::gpu) struct CompactionLayout {
     pub(in crate::gpu) ks_offset: u64,
     /// The offset of the copy of the keys.
     pub(in crate::gpu) keys_offset: u64,
-    /// The offset of the collected keys' original indices. This part is empty if no key can be dropped.
+    /// The offset of the collected keys' original indices. This array is empty if no key can be dropped.
     pub(in crate::gpu) indices_offset: u64,
     /// The distance between consecutive rows of selected positions, in elements.
     pub(in crate::gpu) selected_pitch: u64,
     /// The offset of the selected positions, which have one row of `u32` per segment.
     pub(in crate::gpu) selected_offset: u64,
-    /// The offset of the selected positions after sorting. This part is empty unless the call sorts by index.
+    /// The offset of the selected positions after sorting. This array is empty unless the call sorts by
+    /// index.
     pub(in crate::gpu) sorted_offset: u64,
     /// The offset of one `u64` per segment: its k-th key, as an ordered key.
     pub(in crate::gpu) kth_keys_offset: u64,
@@ -128,13 +135,13 @@ pub(in crate::gpu) struct CompactionLayout {
     pub(in crate::gpu) find_kth_blocks: u64,
     /// The offset of one `u32` per searching block: the position of its worst item.
     pub(in crate::gpu) worst_items_offset: u64,
-    /// The offset of the inner calls' own workspace, which is also the total size of the other parts.
+    /// The offset of the inner calls' own workspace, which is also the total size of the arrays above.
     pub(in crate::gpu) inner_workspace_offset: u64,
 }
 
 impl CompactionLayout {
-    /// Returns the layout for `call`, or `None` if the call has no options that compaction applies, or writes
-    /// no items.
+    /// Returns the layout for `call`. Returns `None` if the call writes no items, or has none of the options
+    /// that compaction applies.
     pub(in crate::gpu) fn for_call(call: &DeviceCall, shape: &DeviceShape) -> Option<Self> {
         let is_along_axis = shape.axis.inner_size > 1;
         let collects = call.kth != KthRegions::NONE
@@ -158,14 +165,15 @@ impl CompactionLayout {
     /// Returns a layout that transposes interleaved rows, such as the columns of a row-major matrix. Returns
     /// `None` if the rows are not interleaved, cannot be transposed, or have too few keys to benefit.
     ///
-    /// The transposition is optional. The rows can be read in place, but each key then costs a 32-byte
-    /// sector.
+    /// The transposition is optional. The rows can be read in place, but the GPU then fetches a whole 32-byte
+    /// sector of memory for each key.
     pub(in crate::gpu) fn for_interleaved_rows(call: &DeviceCall, shape: &DeviceShape) -> Option<Self> {
         let uses_whole_rows =
             !call.has_device_lengths() && call.indexer.starts.is_none() && call.eligible.is_unfiltered();
         let is_worthwhile = shape.num_segments.saturating_mul(shape.max_segment_size)
             >= MIN_KEYS_TO_TRANSPOSE
             && shape.output_elements > 0;
+        // Interleaved rows are the columns of one matrix, so they can be described as segments along an axis.
         let axis =
             AxisStrides { inner_stride: 1, inner_size: shape.num_segments as u32, ..AxisStrides::NONE };
         (shape.has_interleaved_rows(call) && uses_whole_rows && is_worthwhile)
@@ -203,18 +211,18 @@ impl CompactionLayout {
 
         let key_bytes = call.key_type.width().bytes().into();
         let selected_count = segments.saturating_mul(selected_pitch);
-        let mut parts = LayoutBuilder::default();
+        let mut arrays = LayoutBuilder::default();
         // The spans: two `u64` per segment.
-        parts.add_if(collects, segments, 16);
-        let ks_offset = parts.add_if(collects, segments, 4);
-        let keys_offset = parts.add(max_collected_keys, key_bytes);
-        let indices_offset = parts.add_if(!call.eligible.is_unfiltered(), max_collected_keys, 4);
-        let selected_offset = parts.add(selected_count, 4);
-        let sorted_offset = parts.add_if(by_index, selected_count, 4);
-        let kth_keys_offset = parts.add_if(has_kth_outputs, segments, 8);
-        let counts_offset = parts.add_if(has_count_pass, segments.saturating_mul(blocks_per_segment), 4);
+        arrays.add_if(collects, segments, 16);
+        let ks_offset = arrays.add_if(collects, segments, 4);
+        let keys_offset = arrays.add(max_collected_keys, key_bytes);
+        let indices_offset = arrays.add_if(!call.eligible.is_unfiltered(), max_collected_keys, 4);
+        let selected_offset = arrays.add(selected_count, 4);
+        let sorted_offset = arrays.add_if(by_index, selected_count, 4);
+        let kth_keys_offset = arrays.add_if(has_kth_outputs, segments, 8);
+        let counts_offset = arrays.add_if(has_count_pass, segments.saturating_mul(blocks_per_segment), 4);
         let worst_items_offset =
-            parts.add_if(find_kth_blocks > 1, segments.saturating_mul(find_kth_blocks), 4);
+            arrays.add_if(find_kth_blocks > 1, segments.saturating_mul(find_kth_blocks), 4);
         Self {
             key_copy,
             blocks_per_segment,
@@ -230,7 +238,7 @@ impl CompactionLayout {
             counts_offset: has_count_pass.then_some(counts_offset),
             find_kth_blocks,
             worst_items_offset,
-            inner_workspace_offset: parts.end,
+            inner_workspace_offset: arrays.end,
         }
     }
 
@@ -377,6 +385,8 @@ impl CompactionLayout {
 /// payload's output. A kernel supports only one output pitch.
 pub(in crate::gpu) fn writes_keys_separately(call: &DeviceCall, shape: &DeviceShape) -> bool {
     let has_both_outputs = call.keys_out.is_some() && call.payload != PayloadRegions::None;
+    // With a single output row, the pitch matters only as the length up to which the row is padded. Segments
+    // that are interleaved along an axis count as one row here.
     let pitch_matters = shape.num_segments > shape.axis.inner_size.into() || call.indexer.fills_to_pitch;
     has_both_outputs && pitch_matters && shape.keys_pitch != shape.output_pitch
 }

@@ -22,6 +22,7 @@ impl DeviceCall {
     /// Returns the first reason why the fast path does not support this call, or `None` if it does.
     pub(in crate::gpu) fn obstacle_to_fast_path(&self, shape: &DeviceShape) -> Option<Obstacle> {
         let offset = self.index_offset.map_or(DeviceScalarSource::Immediate(0), |offset| offset.source);
+        // Unlike a length, the offset may also be a single value in device memory that all rows share.
         let is_supported_shared_offset =
             matches!(offset, DeviceScalarSource::Deferred(value) if is_32_or_64_bit(value));
         let table = self.page_table;
@@ -122,9 +123,11 @@ impl DeviceCall {
     fn page_table_covers_all_keys(&self, shape: &DeviceShape) -> bool {
         let Some(table) = self.page_table else { return true };
         let (entries, segments) = (table.entries.region.len, shape.num_segments as usize);
+        // With a row map, any segment may use any row of the table, so one row is enough.
         let needed_rows = if self.indexer.page_row_map.is_none() { segments } else { 1 };
         let pitch = table.rows.pitch() as u64;
         // An empty table may have the address 0, which the kernel would take to mean that there is no table.
+        // The pitch is limited because the kernel holds it in 32 bits.
         entries > 0
             && table.rows.row_count(entries, segments) >= needed_rows
             && pitch < 1 << 31

@@ -7,6 +7,10 @@
 //!    [`KernelParams`](cluster_topk_abi::params::KernelParams).
 //!
 //! Only the third step uses the driver. The others are pure functions, which can be tested without a GPU.
+//!
+//! Planning, between steps 2 and 3, also uses this module. `fast_path_rules` and `prefill_rules` decide
+//! whether the serving kernel's fast path and the prefill kernel support the call. [`compact`] derives the
+//! simpler calls that replace it if no kernel applies its options.
 
 pub(super) mod acquire;
 pub(super) mod compact;
@@ -189,7 +193,8 @@ impl KthRegions {
 pub(crate) struct EligibleKeys {
     /// The packed bitmask of the keys that may be selected, and the layout of its rows.
     pub(crate) mask: Option<(IntRegion, TableLayout)>,
-    /// The layout of the mask if it has one byte per key instead of one bit.
+    /// The layout of the mask if it has one byte per key instead of one bit. The region in `mask` then holds
+    /// those bytes. Only the column kernel can read such a mask.
     pub(crate) booleans: Option<BooleanRows>,
     /// An error if the mask was built for other segment lengths than the caller declared. It is stored rather
     /// than recomputed, because a call that is derived from this one may have tighter bounds on its lengths.
@@ -239,7 +244,8 @@ impl EligibleKeys {
         }
     }
 
-    /// Returns whether all keys compete for selection. A compacted key's position then equals its index.
+    /// Returns whether all keys compete for selection, so that none is masked, skipped or always selected. A
+    /// [compaction](compact) then copies every key, and a key's position in the copy equals its index.
     pub(in crate::gpu) const fn is_unfiltered(&self) -> bool {
         self.mask.is_none() && self.always_first == 0 && self.always_last == 0 && self.skipped_key == 0
     }
@@ -335,6 +341,7 @@ impl IndexerOptions {
 pub(crate) struct DeviceCall {
     pub key_type: KeyType,
     pub direction: Direction,
+    /// The guarantees that the result must meet, such as its order and its tie-break.
     pub contract: Contract,
     pub keys: Region,
     /// The distance between consecutive keys of a segment, in elements.

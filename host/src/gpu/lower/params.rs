@@ -142,8 +142,8 @@ pub(crate) fn lower(
         let name = BufferName::Workspace;
         let workspace = call.workspace.ok_or(Error::WorkspaceMissing { required: workspace_bytes })?;
         check_buffer_len(name, workspace_bytes.into(), workspace.len)?;
-        workspace_address =
-            buffers.add_output(name, workspace, 1, const { SortWorkspace::ALIGN as usize })?;
+        let (element_bytes, alignment) = (1, const { SortWorkspace::ALIGN as usize });
+        workspace_address = buffers.add_output(name, workspace, element_bytes, alignment)?;
     }
     let booleans = match (call.eligible.mask, call.eligible.booleans) {
         (Some((bytes, _)), Some(layout)) => BooleanMask {
@@ -157,7 +157,8 @@ pub(crate) fn lower(
     Ok(LoweredParams { params, workspace_address, booleans })
 }
 
-/// Returns whether the call meets the conditions of [`Flags::PADDED_ROWS`].
+/// Returns whether the call meets the conditions of [`Flags::PADDED_ROWS`]: only its 32-bit row lengths are
+/// in device memory, and the key buffer has space for every row at the maximum length.
 fn has_padded_rows(call: &DeviceCall, shape: &DeviceShape) -> bool {
     let DeviceSegmentLayout::Rows {
         size: DeviceScalar { source: DeviceScalarSource::Sequence(sizes), .. },
@@ -178,8 +179,8 @@ fn has_padded_rows(call: &DeviceCall, shape: &DeviceShape) -> bool {
         && max_elements_read <= shape.readable_elements.into()
 }
 
-/// Describes the rows of a mask or a page table that has `elements` elements. `name` is the name of its row
-/// map.
+/// Describes the rows of a mask or a page table that has `elements` elements. `map` is its row map, which
+/// gives the row that each segment uses, and `name` identifies the map in errors.
 fn lower_table_rows(
     buffers: &mut BufferRanges,
     name: BufferName,
@@ -217,8 +218,8 @@ fn lower_eligibility(
         rows,
         shape,
     )?;
-    // A table without rows must not be read, even if the row map refers to a row. 2^26 words cover the
-    // longest possible segment.
+    // A mask without rows must not be read, even if the row map refers to a row. 2^26 words of 32 bits cover
+    // the longest possible segment.
     let words_per_row = if rows.count == 0 { 0 } else { shape.mask_words.min(1 << 26) as u32 };
     // An empty mask may have the address 0, which would mean "no mask". Such a mask is never read, so any
     // other aligned address will do.

@@ -14,6 +14,10 @@ use crate::validate::{
 };
 use cluster_topk_abi::params::{AxisStrides, ValueKind};
 
+/// The cluster width with which `checked_segment_count` checks only the general limit. The planner checks
+/// the lower limit of a launch with wider clusters.
+const ONE_BLOCK_PER_SEGMENT: u32 = 1;
+
 /// The validated dimensions of a call. An argument in device memory is represented by its upper bound.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct DeviceShape {
@@ -63,6 +67,8 @@ impl DeviceShape {
         let known_size = if required_keys > 0 { max_segment_size } else { 0 };
         let page_table_range = match &call.page_table {
             Some(PageTableRegion { entries, rows, page_size }) => {
+                // An offset changes which pages the keys need. `check_index_offset` checks that case, if the
+                // host knows the offset.
                 let keys_to_cover = if call.index_offset.is_none() { known_size } else { 0 };
                 let pages_per_row = checked_page_table_width(
                     (entries.region.len, *rows),
@@ -104,9 +110,9 @@ impl DeviceShape {
             }
         };
         let output_rows = checked_rows(ArgumentName::OutputPitch, call.output_pitch)?;
-        let keys_out = checked_rows(ArgumentName::KeysPitch, call.keys_pitch.or(call.output_pitch))?;
+        let key_output_rows = checked_rows(ArgumentName::KeysPitch, call.keys_pitch.or(call.output_pitch))?;
         if let Some(out) = &call.keys_out {
-            check_buffer_len(BufferName::KeysOut, keys_out.required_elements, out.len)?;
+            check_buffer_len(BufferName::KeysOut, key_output_rows.required_elements, out.len)?;
         }
         let value_count =
             check_buffer_lengths(call, num_segments, required_keys, output_rows.required_elements)?;
@@ -117,19 +123,20 @@ impl DeviceShape {
             num_segments,
             max_segment_size,
             max_k,
-            output_len: output_rows.row_len.max(keys_out.row_len),
+            output_len: output_rows.row_len.max(key_output_rows.row_len),
             output_pitch: output_rows.pitch,
-            keys_pitch: keys_out.pitch,
+            keys_pitch: key_output_rows.pitch,
             axis,
             mask_words,
-            output_elements: output_rows.required_elements.max(keys_out.required_elements),
+            output_elements: output_rows.required_elements.max(key_output_rows.required_elements),
             row_pitch,
             readable_elements: call.keys.len.min(value_count) as u64,
         })
     }
 }
 
-/// The positions of a call's segments in its key buffer. The first four fields are copied to [`DeviceShape`].
+/// The positions of a call's segments in its key buffer. The first four fields become the [`DeviceShape`]
+/// fields with the same names.
 struct KeyExtent {
     num_segments: u64,
     max_segment_size: u64,
@@ -155,11 +162,14 @@ impl KeyExtent {
                 Ok(Self { num_segments, max_segment_size, row_pitch: 0, axis, required_keys })
             }
             DeviceSegmentLayout::Ragged { offsets, max_length } => {
-                let num_segments = checked_segment_count(offsets.region.len.saturating_sub(1) as i128, 1)?;
+                let num_segments = checked_segment_count(
+                    offsets.region.len.saturating_sub(1) as i128,
+                    ONE_BLOCK_PER_SEGMENT,
+                )?;
                 Self::for_delimited_segments(call, num_segments, *max_length)
             }
             DeviceSegmentLayout::Windows { begins, ends, max_length } => {
-                let num_segments = checked_segment_count(begins.region.len as i128, 1)?;
+                let num_segments = checked_segment_count(begins.region.len as i128, ONE_BLOCK_PER_SEGMENT)?;
                 check_buffer_len(BufferName::Ends, num_segments.into(), ends.region.len)?;
                 Self::for_delimited_segments(call, num_segments, *max_length)
             }
@@ -172,7 +182,7 @@ impl KeyExtent {
         size: &DeviceScalar,
         pitch: Option<usize>,
     ) -> Result<Self, Error> {
-        let num_segments = checked_segment_count(count, 1)?;
+        let num_segments = checked_segment_count(count, ONE_BLOCK_PER_SEGMENT)?;
         let rule = call.indexer.size_rule;
         let size_count = required_size_count(
             num_segments,
@@ -227,6 +237,7 @@ impl DeviceCall {
         let page_table_range =
             IndexRange::for_page_table(rows.width(entries.region.len) as u64, page_size).range;
         let offset = immediate_index_offset(&self).unwrap_or(0);
+        // The number of indices from `offset` to the last index that the table covers.
         let max_keys =
             if page_table_range.contains(&offset) { page_table_range.end() + 1 - offset } else { 0 };
         match &mut self.segments {
@@ -271,7 +282,9 @@ fn check_index_offset(
         _ if call.has_unsigned_indices => IndexRange::U64,
         _ => IndexRange::I64,
     });
-    valid_range.check_contains_range(0, offset, known_size.max(1))
+    // All segments have the same offset, so an error names the first segment.
+    let segment = 0;
+    valid_range.check_contains_range(segment, offset, known_size.max(1))
 }
 
 /// Checks the lengths of the values, the starts, the row maps and all outputs except `keys_out`. Returns the

@@ -32,6 +32,7 @@ pub(super) struct CallSize {
     pub(super) rows: u64,
     /// The maximum row length, or the mean length if the segments are ragged.
     pub(super) length: u64,
+    /// The maximum number of items that a row yields, or the call's own `k` if [`has_at_most_k_keys`].
     pub(super) k: u64,
 }
 
@@ -93,7 +94,8 @@ impl CallClass {
         for (rows, length, k) in extremes {
             let mut corner =
                 CallSize { rows, length: length.clamp(1, MAX_SEGMENT_SIZE), k: k.min(MAX_SEGMENT_SIZE) };
-            // Keep the corner on the same side of `length == k` as the rest of its class.
+            // Keep the corner in its class. A row of an "at most k" class is no longer than `k`. In the other
+            // classes, except ragged ones, `k` counts the selected items and so cannot exceed the length.
             if has_at_most_k_keys(problem) {
                 corner.length = corner.length.min(corner.k);
             } else if problem.mean_length.is_none() {
@@ -159,6 +161,7 @@ const fn path_name(problem: &Problem) -> &'static str {
 /// Returns the stored names of the call's options that affect its launches.
 fn option_names(problem: &Problem) -> impl Iterator<Item = &'static str> {
     // Options other than the translation of indices need a compaction, unless a kernel applies them.
+    // "in_kernel" means that some selection kernel could do that, and "in_further_launches" that none can.
     let has_other_options = matches!(problem.auxiliary_launches, AuxiliaryLaunches::Compaction { .. });
     [
         ("mapped_indices", problem.auxiliary_launches == AuxiliaryLaunches::MapIndices),

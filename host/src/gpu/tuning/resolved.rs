@@ -100,6 +100,7 @@ impl ResolvedTable {
             return None;
         }
         let class_entries = self.entries.iter().filter(|entry| entry.class.contains(problem));
+        // `false` is less than `true`, and `min_by_key` returns the first of several minima.
         class_entries.min_by_key(|entry| !entry.applies_to(planner))
     }
 }
@@ -124,7 +125,8 @@ impl ResolvedEntry {
     fn advice_for(&self, planner: &Planner) -> TableAdvice {
         match self.advice {
             _ if self.sm_count != u64::from(planner.limits.sm_count) => OTHER_GPU,
-            // The grid kernel was timed with some number of blocks, and the limit may now allow fewer.
+            // This family's blocks cooperate across the grid. It was timed with some number of blocks, and
+            // the engine's limit on cooperative kernels may now allow fewer.
             TableAdvice::UseVariant(Variant { family: Family::SampledCooperative, .. })
                 if planner.limits.max_grid_kernel_blocks.is_some() =>
             {

@@ -63,7 +63,8 @@ impl Gpu {
         Self { tuning_table: None, pinned_variant: None, ..self.clone() }
     }
 
-    /// Returns the variants that the tuner would try for a call, given an unlimited workspace.
+    /// Returns the variants that the tuner would try for a call, given an unlimited workspace. There are none
+    /// if the call uses the column kernel.
     pub(crate) fn tunable_variants<K: Key>(
         &self,
         call: &Call<'_, '_, K, DeviceMemory>,
@@ -133,10 +134,12 @@ impl Gpu {
         let mut streams = StreamOrder::new(&self.stream, LaunchMode::Eager);
         acquire_buffers(&mut call, &mut planned.call, &mut streams)?;
         // Lower the call only to check its addresses, before the tuner uses any of them.
-        LoweredCall::new(&planned, 0)?;
+        let workspace_bytes = 0;
+        LoweredCall::new(&planned, workspace_bytes)?;
         streams.wait_for_owners()?;
 
-        // The column kernel is chosen by a rule, so no entry of a table could affect its calls.
+        // The column kernel is chosen by a fixed rule and not by the planner, so no entry of a table could
+        // affect its calls. Such a call only runs once, to write its outputs.
         let untuned = self.without_overrides().plan_kernels(planned.call, spec, workspace_limit)?;
         if untuned.columns.is_some() {
             // SAFETY: `acquire_buffers` has filled in the buffers' addresses. `call` borrows the buffers, and
@@ -172,8 +175,8 @@ impl Gpu {
 /// Removes variants that are unlikely to win. `choices` must start with the planner's choice.
 ///
 /// If the serving kernel can apply a call's options itself, it is usually much faster than the many variants
-/// that apply them in auxiliary launches. Such a variant is kept only if its estimated time is at most 25%
-/// above the estimate for the planner's choice.
+/// that apply them in *auxiliary* launches before or after their kernel. A variant with auxiliary launches is
+/// then kept only if its estimated time is at most 25% above the estimate for the planner's choice.
 fn prune_slow_auxiliary_variants(choices: &mut Vec<Choice>) {
     if choices.iter().any(|choice| choice.variant.family.is_serving() && choice.problem.has_options) {
         let max_time_ns = choices[0].time_ns.saturating_add(choices[0].time_ns / 4);

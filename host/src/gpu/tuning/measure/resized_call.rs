@@ -97,6 +97,7 @@ impl ResizedCallBuilder<'_> {
 
     fn replace_rows(&mut self, size: DeviceScalar) -> Result<u64, Error> {
         let row_span = self.max_len.saturating_mul(self.call.element_stride);
+        // A pitch that is a multiple of 16 keys keeps every row aligned to 16 bytes, whatever the key size.
         let pitch = row_span.min(isize::MAX as usize).next_multiple_of(16);
         // The new call must take the same path through the serving kernel as the original. The fast path
         // requires that the buffer has space for a last row of the maximum length. If the original buffer is
@@ -142,8 +143,10 @@ impl ResizedCallBuilder<'_> {
         total_keys as u64
     }
 
-    /// The class of a call with ragged segments is defined by their mean length, so this method takes
-    /// `self.max_len` as the new mean. It then sets `self.max_len` to the scaled maximum length.
+    /// Lays out ragged segments, and returns their total number of keys.
+    ///
+    /// The class of such a call is defined by the mean length, so this method takes `self.max_len` as the new
+    /// mean. It then sets `self.max_len` to the scaled maximum length.
     fn replace_ragged(&mut self) -> Result<u64, Error> {
         let mean = self.max_len as u64;
         let original_mean = self.sample.mean_length();
@@ -194,8 +197,8 @@ impl ResizedCallBuilder<'_> {
         let identity_map = Vec::from_iter(0..self.rows as u64);
         self.call.k = self.scalar_like(self.call.k, self.k, &vec![self.k as u64; self.rows])?;
         if let Some(offset) = self.call.index_offset {
-            // A host-side offset stays 0 or becomes 1, because only an offset of 0 can be combined with a
-            // page table on the fast path.
+            // An immediate offset of 0 stays 0, and any other becomes 1. The new call then takes the same
+            // path as the original, because the fast path supports a page table only with an offset of 0.
             let is_zero = offset.source == DeviceScalarSource::Immediate(0);
             self.call.index_offset = Some(self.scalar_like(offset, usize::from(!is_zero), &zeros)?);
         }

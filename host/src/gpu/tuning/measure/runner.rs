@@ -18,7 +18,8 @@ use std::rc::Rc;
 /// The time that one launch of a graph should take. A graph repeats the call until it takes about this long,
 /// so that the overhead of launching the graph is small in comparison.
 const TARGET_GRAPH_TIME_NS: u64 = 200_000;
-/// The limit on a graph's calls, before their number is rounded up to a multiple of the number of key copies.
+/// The maximum number of calls in a graph. The number is then rounded up, so that the graph reads each copy
+/// of the keys equally often.
 const MAX_CALLS_PER_GRAPH: u64 = 20;
 /// The number of graph launches in one measurement, which reports their median time.
 const TIMED_LAUNCHES: usize = 5;
@@ -74,7 +75,7 @@ impl<'t> VariantRunner<'t> {
     ///
     /// The conditions of [`run`](Self::run) apply.
     pub(super) unsafe fn run_planned(&mut self, planned: PlannedCall) -> Result<(), Error> {
-        let planned = self.provide_for(planned)?;
+        let planned = self.load_and_attach_workspace(planned)?;
         // SAFETY: the caller guarantees that the call's buffers are live and ordered with this stream. The
         // workspace is only freed in the order of this stream.
         unsafe { self.enqueue(&planned, self.gpu.stream.cu_stream()) }
@@ -128,11 +129,11 @@ impl<'t> VariantRunner<'t> {
     /// Plans `call` with `variant`, loads its kernels, and attaches a workspace that is large enough.
     fn prepare(&mut self, variant: Variant, call: DeviceCall) -> Result<PlannedCall, Error> {
         let pinned_engine = Gpu { pinned_variant: Some(variant), ..self.gpu.without_overrides() };
-        self.provide_for(pinned_engine.plan_kernels(call, self.spec, self.workspace_limit)?)
+        self.load_and_attach_workspace(pinned_engine.plan_kernels(call, self.spec, self.workspace_limit)?)
     }
 
     /// Loads the kernels of a planned call, and attaches a workspace that is large enough.
-    fn provide_for(&mut self, mut planned: PlannedCall) -> Result<PlannedCall, Error> {
+    fn load_and_attach_workspace(&mut self, mut planned: PlannedCall) -> Result<PlannedCall, Error> {
         self.gpu.load_kernels(&planned)?;
         let bytes = planned.steps().workspace_bytes() as usize;
         if self.workspace.region.len < bytes {
@@ -144,13 +145,15 @@ impl<'t> VariantRunner<'t> {
         Ok(planned)
     }
 
-    /// Enqueues the steps of a call that [`prepare`](Self::prepare) has returned.
+    /// Enqueues the steps of a call that [`load_and_attach_workspace`](Self::load_and_attach_workspace) has
+    /// returned.
     ///
     /// # Safety
     ///
-    /// `stream` must be a live stream of the engine's context. The call's buffers must stay live until the
-    /// work has completed, and all other accesses to them must be ordered with the stream that runs the work.
-    /// If `stream` is being captured, that is the stream on which the graph is launched.
+    /// `stream` must be a live stream of the engine's context. The call's buffers, including its workspace,
+    /// must stay live until the work has completed, and all other accesses to them must be ordered with the
+    /// stream that runs the work. If `stream` is being captured, that is the stream on which the graph is
+    /// launched.
     unsafe fn enqueue(&self, planned: &PlannedCall, stream: CUstream) -> Result<(), Error> {
         let steps = planned.steps();
         let functions = self.gpu.load_functions(&steps)?;

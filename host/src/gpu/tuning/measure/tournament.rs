@@ -79,6 +79,7 @@ impl Tournament<'_> {
 
         let mut runner = VariantRunner::new(self.gpu, self.spec, self.workspace_limit);
         let mut trials = Vec::from_iter(self.entrants.iter().map(unreached_trial));
+        // For each entrant with a correct result: its index, its time, and the graph for timing it again.
         let mut first_round = Vec::new();
         // The second round will repeat each timing of the first round, so the time limit must allow for it.
         let mut second_round_time = Duration::ZERO;

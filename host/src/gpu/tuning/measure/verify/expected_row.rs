@@ -27,7 +27,8 @@ pub(super) struct ExpectedKth {
 pub(super) struct ExpectedRow {
     /// The number of items in a valid row.
     pub(super) len: usize,
-    /// The k-th key. It is `None` if the row has no items other than forced ones.
+    /// The k-th key. It is `None` if the row has no items other than *forced* ones, which the call selects
+    /// whatever their keys are.
     pub(super) kth: Option<ExpectedKth>,
     /// The sorted fingerprints of the items that the row must contain.
     required: Vec<u64>,

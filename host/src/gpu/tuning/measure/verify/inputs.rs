@@ -52,7 +52,8 @@ impl<'m> InputReader<'m> {
         shape: &DeviceShape,
         memory: &'m dyn MemoryReader,
     ) -> Result<Self, Error> {
-        let params = lower(call, shape, 0)?.params;
+        let workspace_bytes = 0;
+        let params = lower(call, shape, workspace_bytes)?.params;
         let options = &params.options;
         let values = match call.payload {
             PayloadRegions::Values { width, input, .. } => {
@@ -165,15 +166,18 @@ impl<'m> InputReader<'m> {
         let width = self.params.key_type.width();
         let is_negative = |bits: u64| bits & width.sign_bit() != 0;
         let Magnitude { flipped, carry } = self.magnitude;
+        // Take the absolute value. `flipped` and `carry` are 0 unless the call selects by magnitude.
         let bits = if is_negative(key) { (key ^ flipped).wrapping_add(carry) & width.mask() } else { key };
 
         let masks = self.params.key_masks;
         let bits = if bits == masks.negative_zero { 0 } else { bits };
-        // `m2` is the sign bit of signed types, and `m1` also inverts the other bits of a negative float.
+        // `m2` flips the sign bit of a signed type, and `m1` also inverts the other bits of a negative float.
+        // The result ascends with the key when it is compared as an unsigned integer.
         let ascending = bits ^ (if is_negative(bits) { masks.m1 | masks.m2 } else { masks.m2 });
         let directed =
             if self.params.flags.direction() == Direction::Largest { !ascending } else { ascending };
-        // The shift moves the NaNs to the end of the order that the call asks for.
+        // Adding `key_shift` wraps the NaNs of one sign around to the end of the order that the call asks
+        // for.
         directed.wrapping_add(self.params.key_shift) & width.mask()
     }
 
@@ -199,6 +203,7 @@ fn table_row_offset(
     row_map: &mut ScalarMirror<'_>,
     segment: u64,
 ) -> Result<Option<u64>, Error> {
+    // Without a row map, which the parameters represent as an immediate, segment `i` uses row `i`.
     let row =
         if rows.row_map.form == ScalarForm::Immediate { segment as i64 } else { row_map.get(segment)? };
     Ok(u64::try_from(row).ok().map(|row| row.min(rows.count.saturating_sub(1)) * rows.pitch))
