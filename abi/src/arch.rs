@@ -58,7 +58,8 @@ pub const MAX_CLUSTER_WIDTH: u32 = 16;
 /// Dynamic shared memory that a launch may use on any GPU without an opt-in, in bytes: 48 KiB.
 pub const PORTABLE_SMEM_BYTES: u32 = 48 << 10;
 
-/// The resource limits of a compute capability that are needed to plan a launch.
+/// The documented resource limits of a compute capability. The planner has its own `plan::DeviceLimits`,
+/// which describes a particular GPU.
 ///
 /// The number of SMs is not included. It differs between GPUs of the same compute capability, and so must be
 /// queried at run time.

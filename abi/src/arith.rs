@@ -39,6 +39,7 @@ pub(crate) const fn max(a: u64, b: u64) -> u64 {
 #[must_use]
 #[inline(always)]
 pub const fn hash_u32(value: u32) -> u32 {
+    // The multipliers are a prime near 2^32 divided by the golden ratio, and a constant of MurmurHash3.
     let mixed = (value ^ value >> 16).wrapping_mul(0x9E37_79B1);
     (mixed ^ mixed >> 15).wrapping_mul(0x85EB_CA6B)
 }

@@ -39,6 +39,8 @@ pub const fn is_above_neg_infinity(logit: f32) -> bool {
 #[inline(always)]
 pub const fn to_descending_key(value: f32) -> u32 {
     let bits = value.to_bits();
+    // With `magnitude` for the bits without the sign, this is `i32::MAX - magnitude` for a positive float,
+    // and `i32::MAX + magnitude` for a negative one.
     !(bits as i32).unsigned_abs() & (bits | i32::MAX as u32)
 }
 
@@ -76,6 +78,7 @@ const LN_2_PARTS: (f32, f32) = (355.0 / 512.0, -2.121_944_4e-4);
 /// Returns [`exp_neg`] × 2^64, which is never subnormal.
 #[inline(always)]
 const fn exp_neg_times_2_pow_64(x: f32) -> f32 {
+    // e^−104 is less than half of the smallest subnormal `f32`, and so rounds to 0.
     scaled_exp_neg(x, 64, 104.0)
 }
 
@@ -83,8 +86,8 @@ const fn exp_neg_times_2_pow_64(x: f32) -> f32 {
 /// small enough for the result to be a normal number.
 #[inline(always)]
 const fn scaled_exp_neg(x: f32, scale_log2: u32, limit: f32) -> f32 {
-    // Adding this bias rounds a float to an integer, and leaves that integer plus `scale_log2` in the low
-    // bits.
+    // The floats around `3 << 22` (1.5 × 2^23) are exactly the integers. Adding this bias therefore rounds a
+    // float to an integer, and leaves that integer plus `scale_log2` in the low bits.
     let rounding_bias = ((3 << 22) + scale_log2) as f32;
     let rounded = rounding_bias - x * core::f32::consts::LOG2_E;
     let exponent = rounded - rounding_bias;

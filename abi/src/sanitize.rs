@@ -2,7 +2,9 @@
 //!
 //! An earlier kernel may compute these values just before the call. Every kernel therefore passes them
 //! through the functions in this module, which ensure that no value can cause an access outside the buffers.
-//! An invalid value gives a wrong result for its own segment, but does not affect other segments.
+//! An invalid value gives a wrong result for its own segment, but does not affect other segments. There is
+//! one exception: ragged segments that invalid offsets make overlap can overwrite each other's
+//! [collected keys](crate::params::CollectedKeys::pitch).
 //!
 //! | invalid value | replacement |
 //! | --- | --- |

@@ -9,15 +9,17 @@ use core::fmt;
 use crate::MAX_SEGMENT_SIZE;
 use crate::arch::ComputeCapability;
 
-/// Maximum segment length of the baseline backend, in keys. It is the largest number of keys that one of
-/// that backend's blocks holds in its registers.
+/// Maximum segment length, in keys, for which the baseline backend is the default or can be forced. It is the
+/// largest number of keys that one of that backend's blocks holds in its registers.
 pub const BASELINE_MAX_SEGMENT_SIZE: u64 = 16_384;
 
 /// A strategy for running a request on a GPU.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Backend {
-    /// Uses one warp or one thread block per segment, and keeps the keys in registers. Runs on any GPU, but
-    /// only supports segments that fit in one block.
+    /// Uses one warp or one thread block per segment, and runs on any GPU. Most of its kernels keep the keys
+    /// in registers, so it can be forced only for segments that fit in one block. A plan also reports this
+    /// backend for the serving kernel without clusters and for the prefill kernel, which support longer
+    /// segments.
     Baseline,
     /// Uses one thread block cluster per segment. Requires compute capability 9.0 or newer, and supports
     /// segments of any length.
@@ -95,21 +97,16 @@ impl fmt::Display for UnsupportedRequest {
 
 impl core::error::Error for UnsupportedRequest {}
 
-/// Returns the backend for segments of up to `max_segment_size` keys, on a GPU of compute capability `cc`.
+/// Returns the forced backend, or else the default backend for segments of up to `max_segment_size` keys, on
+/// a GPU of compute capability `cc`.
 ///
 /// | segment length | below 9.0 | 9.0 and newer |
 /// | --- | --- | --- |
 /// | up to [`BASELINE_MAX_SEGMENT_SIZE`] | baseline | baseline |
 /// | longer | grid | cluster |
 ///
-/// The GPU engine departs from this table in two cases:
-///
-/// * It uses the grid backend instead of the cluster backend if that is
-///   [faster](crate::plan::Planner::choose) and the call provides enough workspace.
-/// * It uses the second row of the table for a shorter segment if all of these conditions hold: the call has
-///   a workspace, it sorts more items than the baseline's
-///   [bucket sort holds](crate::policy::BlockMemory::sorted_capacity), and the segment is too long for one
-///   block to sort all of its keys.
+/// The default does not restrict the planner. Unless the caller forces a backend or portable clusters, the
+/// planner [chooses](crate::plan::Planner::choose) the fastest kernel of any backend.
 ///
 /// All backends support every [contract](crate::requirement::Contract), so the contract does not affect the
 /// choice. A forced backend is used if it supports the request, and is never replaced by another backend.

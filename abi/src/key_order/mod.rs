@@ -21,6 +21,10 @@
 //! The [masks](KeyMasks) are run-time values, so one kernel per key *width* handles every key type of that
 //! width. The [`Direction`] is applied after this formula, by inverting the bits of the ordered key.
 //! Inverting the bits of the original key instead would be wrong, because −0.0 and +0.0 would then differ.
+//!
+//! In this module, an ordered key ascends with the key. Once the direction and the [order of NaNs](NanOrder)
+//! have been applied, so that the best key is the smallest, it is called a [*rank*](Ranking). The kernels and
+//! their parameters use the term *ordered key* for that rank.
 
 mod direction;
 mod key_bits;

@@ -67,9 +67,9 @@ impl Ranking {
     /// Returns the rank of the key 0 in *offset binary*. In that encoding, the rank of any other key is this
     /// rank plus or minus the bits of the key's magnitude, so −0.0 and +0.0 have the same rank.
     ///
-    /// Floats then leave one rank unused, either the smallest or the largest. The shift moves NaNs across one
-    /// end of the range, so the unused rank is put at the other end. Otherwise the shift would move the
-    /// unused rank instead of one of the NaNs.
+    /// Because the two zeros share a rank, floats leave one rank unused before the shift: either the smallest
+    /// or the largest. The shift moves the NaNs of one sign across one end of the range, so the unused rank
+    /// is put at the other end. Otherwise the shift would move the unused rank instead of one of the NaNs.
     #[must_use]
     pub const fn zero(self) -> u64 {
         let mask = self.key_type.width().mask();
@@ -81,6 +81,8 @@ impl Ranking {
         } else {
             self.shift >= sign_bit
         };
+        // For signed integers and floats, `middle ^ mask` is `middle - 1`, which moves all ranks down by one.
+        // For unsigned keys it is the largest rank, from which the other keys count downwards.
         (if uses_smallest_rank { middle ^ mask } else { middle }).wrapping_add(self.shift) & mask
     }
 }

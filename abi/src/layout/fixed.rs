@@ -10,7 +10,8 @@ use crate::policy::ClusterPolicy;
 /// The parts are in descending order of alignment, to avoid padding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct FixedRegion {
-    /// Offset of the barriers for bulk copies: two 8-byte barriers per stage.
+    /// Offset of the barriers for bulk copies: two 8-byte barriers for each of the
+    /// [`pipeline_stages`](ClusterPolicy::pipeline_stages).
     pub barriers: u32,
     /// Offset of the block's shared state, which takes [`STATE_BYTES`](Self::STATE_BYTES); a multiple of 16.
     pub state: u32,

@@ -6,9 +6,9 @@ use crate::key_order::{Direction, KeyKind, Ranking};
 /// Maps a key of any width to an ordered key, which is smaller for a better key. The mapping includes the
 /// direction, the order of NaNs, and magnitudes.
 ///
-/// The ordered key is the rank of zero, plus or minus the key's value. Among keys with the same top bit, that is an
-/// affine function of the key's bits, so it takes one multiply-add. The result is left-aligned in 32 bits, or
-/// in 64 bits for 64-bit keys.
+/// A key's ordered key is the [ordered key of zero](Ranking::zero), plus or minus the key's distance from
+/// zero in bit patterns. Among keys with the same top bit, that is an affine function of the bits, so it
+/// takes one multiply-add. The result is left-aligned in 32 bits, or in 64 bits for 64-bit keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct ColumnOrder {
@@ -36,20 +36,23 @@ impl ColumnOrder {
         let by_magnitude = call.flags.contains(Flags::BY_MAGNITUDE);
         let key_type = if by_magnitude { call.key_type.of_magnitudes() } else { call.key_type };
         let zero = Ranking { key_type, direction, shift: call.key_shift }.zero();
-        let step: u64 = if direction == Direction::Largest { u64::MAX } else { 1 };
-        // Adding the sign bit clears it, modulo the width of the key.
-        let without_sign = zero.wrapping_add(width.sign_bit());
+        // `u64::MAX` is −1 in wrapping arithmetic.
+        let direction_factor: u64 = if direction == Direction::Largest { u64::MAX } else { 1 };
+        // The magnitude of a negative float is its bits minus the sign bit. Modulo the width of the key,
+        // adding the sign bit is the same as subtracting it, so this addend works in either direction.
+        let zero_minus_sign_bit = zero.wrapping_add(width.sign_bit());
+        // The function for keys whose top bit is set.
         let (factor, addend) = match (call.key_type.kind(), by_magnitude) {
-            (KeyKind::Float, false) => (step.wrapping_neg(), without_sign),
-            (KeyKind::Float, true) => (step, without_sign),
-            (KeyKind::Signed, true) => (step.wrapping_neg(), zero),
-            _ => (step, zero),
+            (KeyKind::Float, false) => (direction_factor.wrapping_neg(), zero_minus_sign_bit),
+            (KeyKind::Float, true) => (direction_factor, zero_minus_sign_bit),
+            (KeyKind::Signed, true) => (direction_factor.wrapping_neg(), zero),
+            _ => (direction_factor, zero),
         };
         let unused_bits = 32u32.saturating_sub(width.bits());
-        let aligned = |factor: u64, addend: u64| AffineMap {
+        let left_align = |factor: u64, addend: u64| AffineMap {
             factor: factor << unused_bits,
             addend: addend << unused_bits,
         };
-        Self { non_negative: aligned(step, zero), negative: aligned(factor, addend) }
+        Self { non_negative: left_align(direction_factor, zero), negative: left_align(factor, addend) }
     }
 }

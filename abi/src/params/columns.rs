@@ -1,5 +1,9 @@
-//! Parameters of the column kernel, in which each thread walks down one segment and keeps its best keys in
-//! registers.
+//! Parameters of the column kernel, in which each thread walks down one segment and keeps a sorted *list* of
+//! its best items in registers.
+//!
+//! If there are too few segments to fill the GPU, each is split into *parts* for different blocks. A first
+//! launch writes the best items of each part, the *partial items*, to the workspace, and a second launch
+//! selects from those.
 
 use super::{AxisStrides, ColumnOrder, Divisor, KernelParams};
 
@@ -23,13 +27,14 @@ pub struct ColumnParams {
     pub partial_indices: u64,
     /// How the threads of a block are assigned to segments.
     pub block: ColumnBlock,
-    /// The number of blocks that it takes to cover all segments once.
+    /// The number of blocks that it takes to cover one part of every segment.
     pub blocks_per_part: Divisor,
     /// What the launch does.
     pub pass: ColumnPass,
     /// The maximum number of keys that a block reads from one segment.
     pub keys_per_block: u32,
-    /// The number of slots for the items of a part: the maximum of min(k, length).
+    /// The number of *slots* (positions for an item) that each part has in the workspace. It is the maximum
+    /// number of items that a segment yields. A part with fewer items leaves some slots unused.
     pub items_per_part: u32,
     /// Padding, always zero.
     pub reserved: u32,
@@ -42,16 +47,19 @@ impl ColumnParams {
     pub const MAX_K: u32 = 16;
     /// The number of keys that a thread loads at a time.
     pub const KEYS_PER_BATCH: u32 = 8;
-    /// The maximum of [`keys_per_block`](Self::keys_per_block) for 8-bit and 16-bit keys. The position of such a
-    /// key shares a 32-bit register with the key.
+    /// The maximum of [`keys_per_block`](Self::keys_per_block) for 8-bit and 16-bit keys. Such a key shares a
+    /// 32-bit register with its position, so the position has only 16 bits.
     pub const MAX_NARROW_KEYS: u32 = u16::MAX as u32;
-    /// The flag of a used slot among the [partial indices](Self::partial_indices). It makes the highest byte of
-    /// each index a boolean, so the second launch reads them as a mask.
+    /// The flag of a used slot among the [partial indices](Self::partial_indices). The highest byte of an
+    /// index is then nonzero only in a used slot, so the second launch can read these bytes as a
+    /// [`BooleanMask`].
     pub const USED_SLOT: u32 = 1 << 31;
 
     /// Returns the dynamic shared memory of a block, in bytes, in which every thread can store its list.
     #[must_use]
     pub const fn shared_bytes(key_bytes: u32, list_len: u32) -> u32 {
+        // A key of up to 16 bits is packed with its position. A wider key needs 4 more bytes for the
+        // position.
         let item_bytes = if key_bytes <= 2 { 4 } else { key_bytes + 4 };
         Self::THREADS * list_len * item_bytes
     }
@@ -72,8 +80,8 @@ pub enum ColumnPass {
 /// The arrangement of a block's threads as an array of shape `[strips, slices, width]`. Any remaining threads
 /// are idle.
 ///
-/// A *strip* is `width` consecutive segments. The threads that share a segment are its *slices*, and slice `s`
-/// takes the keys `s`, `s + slices`, and so on. If a strip consists of all adjacent columns of an array,
+/// A *strip* is `width` consecutive segments. The threads that share a segment are its *slices*, and slice
+/// `s` takes the keys `s`, `s + slices`, and so on. If a strip consists of all adjacent columns of an array,
 /// consecutive threads therefore read consecutive elements, however few columns there are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
@@ -94,7 +102,9 @@ impl ColumnBlock {
     }
 }
 
-/// [`AxisStrides`] with a prepared division, which matters when a thread has only a few keys.
+/// Locates the first element of each segment, like [`AxisStrides`]. It divides by multiplying with a
+/// precomputed reciprocal, because a real division would be a large part of the work of a thread that has
+/// only a few keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct SegmentStarts {
@@ -123,7 +133,7 @@ impl SegmentStarts {
     }
 }
 
-/// A mask with one byte per key, which allows the key unless it is 0.
+/// A mask with one byte per key. A key may be selected only if its byte is nonzero.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct BooleanMask {

@@ -1,12 +1,15 @@
 //! Division by a value that the host knows, in two instructions instead of about twenty.
 
-/// A divisor with its fixed-point reciprocal, as in Granlund and Montgomery, "Division by invariant integers using
-/// multiplication" (PLDI 1994).
+/// A divisor with its fixed-point reciprocal, as in Granlund and Montgomery, "Division by invariant integers
+/// using multiplication" (PLDI 1994).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct Divisor {
     value: u32,
+    /// 2^`shift` / `value`, rounded up.
     reciprocal: u32,
+    /// 31 + log2(`value`), rounded up. With this many bits, the quotient is exact for every dividend below
+    /// 2^31, and the reciprocal still fits in 32 bits.
     shift: u32,
 }
 

@@ -2,7 +2,8 @@
 //!
 //! A *short* row fits in the registers of its block or cluster. A *long* row does not, so it is *streamed*:
 //! each warp reads one *chunk* at a time into its *ring*, a double buffer in shared memory, and keeps only
-//! the candidates. A *split* row is a long row that several blocks of a divided launch share.
+//! the candidates. A *split* row is a long row that several blocks of a [divided](RowAssignment::Divided)
+//! launch share.
 
 use super::{
     Flags, IndexMap, KernelParams, RowAssignment, ScalarArray, ScalarForm, ServingPlan, StartMode, ValueKind,
@@ -129,7 +130,8 @@ impl LongRowParams {
             0
         };
         // The bitmap must fit in the rings. Each word of the bitmap also needs a 4-byte prefix sum, and these
-        // sums must fit in the candidates' 8-byte slots.
+        // sums must fit in the candidates' 8-byte slots. The size is rounded down to a multiple of 128 words,
+        // the number that one warp sums.
         let bitmap_words =
             (plan.streaming_warps * ServingPlan::RING_BYTES / 4).min(2 * candidate_capacity) / 128 * 128;
         Self {
@@ -156,7 +158,8 @@ bitflags::bitflags! {
         const PREFER_LARGER_INDEX = Flags::PREFER_LARGER_INDEX.bits();
         /// The indices are translated by a page table.
         const PAGE_TABLE = 1 << 3;
-        /// Clear only if the single output is an array of 32-bit indices.
+        /// The outputs are anything other than one array of 32-bit indices: the call also writes keys or raw
+        /// indices, or it has no 32-bit indices.
         const EXTRA_OUTPUTS = 1 << 4;
         /// The rows have [starts](FastPathParams::starts()) in device memory.
         const STARTS = 1 << 5;
@@ -236,7 +239,9 @@ impl FastPathParams {
         // A page size of 0, which means that there is no page table, gives 31.
         let page_shift = pages.page_size.trailing_zeros().min(31);
         flags |= key_flags(call) | output_flags(call) | arrays.flags();
-        // In an unaligned row, a block's keys may start in the middle of a page, and so span one page more.
+        // A block loads one page table entry per thread, so a page must have at least `KEYS_PER_THREAD` keys.
+        // In an unaligned row, a block's keys may start in the middle of a page and span one page more, so
+        // the pages must be twice as large.
         let min_page_shift = Self::KEYS_PER_THREAD.ilog2() + u32::from(may_start_unaligned(call));
         flags.set(FastPathFlags::SMALL_PAGES, page_shift < min_page_shift);
 
@@ -352,7 +357,8 @@ impl FastPathParams {
     #[must_use]
     #[inline(always)]
     pub const fn length_index_and_deficit(&self, row: u32) -> (u32, u32) {
-        // This is `row / next_n`.
+        // This is `row / next_n`, computed as `row * next_n_reciprocal / 2^31`. It is exact because the host
+        // limits the number of rows times `next_n` to 2^31.
         let length_index = (((row << 1) as u64 * self.next_n_reciprocal as u64) >> 32) as u32;
         (length_index, (length_index + 1) * self.next_n - 1 - row)
     }

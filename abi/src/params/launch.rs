@@ -9,8 +9,8 @@ pub struct LaunchParams {
     pub workspace: u64,
     /// Number of *groups*. A group consists of the blocks that work on one segment.
     pub groups: u32,
-    /// Number of blocks that are launched per group; at least 1. Fewer blocks take part if they are not all
-    /// resident at the same time.
+    /// Number of blocks that are launched per segment; at least 1. In a launch with clusters, this is the
+    /// cluster width. In a grid kernel, fewer blocks take part if they are not all resident at the same time.
     pub members: u32,
     /// Maximum number of candidates in a block's list.
     pub candidate_capacity: u32,

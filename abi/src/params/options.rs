@@ -106,6 +106,8 @@ impl KeyRewrite {
             masks: key_type.masks(),
             direction_mask: direction.mask(),
             nan_shift,
+            // Before the shift, the two zeros are the two values in the middle of the range, in either
+            // direction.
             lower_zero: (all_ones / 2).wrapping_add(nan_shift) & all_ones,
             skipped_key,
         }

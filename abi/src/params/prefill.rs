@@ -104,7 +104,7 @@ impl PrefillRowParams {
     #[must_use]
     #[inline(always)]
     pub const fn length_index_and_deficit(&self, row: u32, next_n: u32) -> (u32, u32) {
-        // This is `row / next_n`.
+        // This is `row / next_n`, computed as `row * next_n_reciprocal / 2^31`.
         let length_index = (((row << 1) as u64 * self.next_n_reciprocal as u64) >> 32) as u32;
         (length_index, (length_index + 1) * next_n - 1 - row)
     }
@@ -133,7 +133,8 @@ pub struct PrefillIndexMap {
     pub entries: ScalarArray,
     /// The kind of index map, which determines the fields that are used.
     pub form: IndexMapForm,
-    /// (2^32 − 1) divided by the [page size](super::PageTable::page_size), rounded down.
+    /// (2^32 − 1) divided by the [page size](super::PageTable::page_size), rounded down. The kernel finds an
+    /// index's page by multiplying with it.
     pub page_size_reciprocal: u32,
 }
 

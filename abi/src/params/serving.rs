@@ -34,8 +34,8 @@ pub struct SplitRowExchange {
     /// Device address of the [counters](ServingPlan::counter_bytes) with which the blocks coordinate. They
     /// must be zero, or unchanged since the previous divided launch.
     pub counters: u64,
-    /// Number of slabs whose counters this launch clears for the next launch, which then needs no memset. It
-    /// is 0 if the counters are not reused.
+    /// Number of slabs (one per split row) whose counters this launch clears for the next launch, which then
+    /// needs no memset. It is 0 if the counters are not reused.
     pub persistent_slabs: u64,
     /// Device address of the slabs, aligned to 16 bytes.
     pub slabs: u64,
@@ -124,8 +124,9 @@ pub struct ServingPlan {
     /// Maximum number of candidates that the last block of a split row loads into its slots; at most
     /// [`slot_capacity`](Self::slot_capacity).
     pub slab_capacity: u32,
-    /// A split row's slab has `slab_capacity` entries, plus this many for each of the row's blocks. It is at
-    /// least `k`.
+    /// Number of entries that a split row's slab has for each of the row's blocks, in addition to
+    /// `slab_capacity`; at least `k`. The *slab* is the region of the workspace that receives the row's
+    /// candidates.
     pub slab_capacity_per_part: u32,
     /// Number of histogram buckets: a power of two from 1,024 to 4,096.
     pub buckets: u32,
@@ -168,7 +169,8 @@ impl ServingPlan {
     pub const RING_BYTES: u32 = 2 * Self::BYTES_PER_CHUNK;
     /// Maximum number of blocks in a divided launch.
     pub const MAX_DIVIDED_BLOCKS: u32 = 1024;
-    /// Maximum number of blocks that share a split row.
+    /// Maximum number of blocks that share a split row. The kernel counts the finished blocks in the low 8
+    /// bits of a word.
     pub const MAX_PARTS_PER_ROW: u32 = 255;
     /// Each block of a split row gets at least this many keys per thread, which limits the number of parts.
     pub const MIN_KEYS_PER_THREAD: u32 = 8;

@@ -120,7 +120,7 @@ pub struct GeneralPathSpans {
     /// Scratch memory for sorting the listed items. It overlays the slots.
     pub sort_scratch: SmemSpan<u32>,
     /// The best items found so far by a *recovery*: the slower selection that the blocks of a divided launch
-    /// fall back to if a shared row has a NaN or too many candidates. It overlays the slots.
+    /// fall back to if a split row has a NaN or too many candidates. It overlays the slots.
     pub recovery_items: SmemSpan<u64>,
 }
 

@@ -18,7 +18,8 @@ pub struct WordKeyOrder {
     /// −1 if the largest keys are selected, otherwise 1.
     direction_factor: u32,
     /// `-direction_factor` if 1 must be added after the flip, to complete a two's complement negation of a
-    /// negative key; otherwise 0.
+    /// negative key; otherwise 0. It is negated because it is multiplied by the key's sign mask, which is −1
+    /// for a negative key.
     negation_carry: u32,
     /// The ordered key of zero.
     pub ordered_zero: u32,
@@ -104,6 +105,8 @@ impl WordKeyOrder {
     #[must_use]
     #[inline(always)]
     pub const fn ordered_key(&self, key: u32) -> u32 {
+        // The result is `ordered_zero + direction_factor * value`. For an integer, `value` is the key itself.
+        // For a float, the flip and the carry turn the sign and magnitude into a two's complement number.
         let sign_mask = (key as i32 >> 31) as u32;
         let flipped = key ^ sign_mask & self.flip_mask;
         flipped
@@ -125,6 +128,8 @@ impl WordKeyOrder {
         // Counting upwards from `better_sign_bit` with wraparound, the bit patterns are first the floats of
         // the better sign, and then those of the worse sign, each by increasing magnitude. The floats that
         // pass are therefore one range of bit patterns, from `first_passing` to `first_passing + span`.
+        // `better_sign_bit` is 0 if the largest keys are selected, and `1 << 31` otherwise. A `flip_mask` of
+        // 0 means that the keys are integers.
         let (better_sign_bit, bound_magnitude) =
             (!self.direction_factor & 1 << 31, (max_ordered & !unused_mask).abs_diff(self.ordered_zero));
         let passes_no_key =
@@ -137,6 +142,7 @@ impl WordKeyOrder {
         };
         // For an integer, the test computes the ordered key itself. If that negates the key, the addend
         // includes `unused_mask`, so that the unused bits cannot borrow from the bits of the key.
+        // `direction_factor >> 1` serves as the condition, because it is 0 for a factor of 1.
         let integer_test = [
             self.direction_factor,
             self.ordered_zero | self.direction_factor >> 1 & unused_mask,

@@ -14,9 +14,10 @@ use crate::requirement::{Contract, TieBreak};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum ScanOrder {
-    /// In ascending order of rank, and so of key index. The last working block is the leader.
+    /// In ascending order of the blocks' ranks in the cluster, and so of key index. The last block that has
+    /// work is the leader.
     Ascending = 0,
-    /// In descending order of rank, and so of key index. Block 0 is the leader.
+    /// In descending order of the blocks' ranks in the cluster, and so of key index. Block 0 is the leader.
     Descending = 1,
 }
 
@@ -65,7 +66,8 @@ pub const fn effective_width(chunks: u32, cluster_width: u32, min_chunks_per_blo
     if width == 0 { 1 } else { width }
 }
 
-/// Returns the maximum number of chunks that one block can own, over all segments of up to `chunks` chunks.
+/// Returns the maximum number of chunks that one block (one *rank* of the cluster) can own, over all segments
+/// of up to `chunks` chunks.
 ///
 /// The longest segment does not always give the maximum. With `min_chunks_per_block = 2`, one block owns all
 /// chunks of a three-chunk segment, but two blocks share a four-chunk segment.

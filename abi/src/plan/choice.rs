@@ -16,12 +16,14 @@ pub struct Choice {
     pub problem: Problem,
     /// The launch of the selection kernel.
     pub launch: SelectionLaunch,
-    /// A launch of the warp kernel that runs before the selection kernel, and handles the short rows.
+    /// A launch of the warp kernel that runs first and handles the short rows. If there is one, `launch` runs
+    /// the serving kernel, and skips those rows.
     pub short_row_launch: Option<SelectionLaunch>,
     /// The launch that sorts the items, if the selection kernel does not.
     pub sort: Option<SortLaunch>,
     /// The estimated time of all launches, in nanoseconds. If the rows may be short, this is the geometric
-    /// mean of two times: one if all rows have the maximum length, and one if most rows are much shorter.
+    /// mean of two times: one if all rows have the length that the launch is sized for, and one if most rows
+    /// are much shorter.
     pub time_ns: u64,
     /// Why the planner made this choice, in the words that a plan prints.
     pub reason: &'static str,

@@ -35,7 +35,7 @@ impl Planner {
         Ok(with_reason(&context, &choice))
     }
 
-    /// Evaluates the *feasible* variants: those that support the call and pass the
+    /// Evaluates the *feasible* (or *competing*) variants, which support the call and pass the
     /// [pruning rules](super::PruningRule). If the caller forces no backend or family,
     /// [`choose`](Self::choose) tries these variants first.
     pub fn feasible_variants<'a>(&'a self, problem: &'a Problem) -> impl Iterator<Item = Choice> {
@@ -52,7 +52,7 @@ impl Planner {
         } else {
             u64::MAX
         };
-        // Two variants that differ only in their style may still have the same launch.
+        // Two variants that differ only in their `LaunchStyle` may still have the same launch.
         let has_different_launch = |other: &Choice| {
             let differs_beyond_style =
                 Variant { style: choice.variant.style, ..other.variant } != choice.variant;
@@ -65,7 +65,7 @@ impl Planner {
     }
 
     /// Evaluates every variant that supports the call and is allowed by the cluster caps and the backend. A
-    /// variant is omitted if its launch equals that of the same variant in the default style.
+    /// variant is omitted if changing its [style](LaunchStyle) to the default would give the same launch.
     pub fn supported_variants<'a>(
         &'a self,
         problem: &'a Problem,
@@ -81,8 +81,9 @@ impl Planner {
         dedup_launches(choices)
     }
 
-    /// Evaluates the variant `requested`, even if its launch equals that of the default style. Returns `None`
-    /// if the variant does not support the call, or if the cluster caps or the backend do not allow it.
+    /// Evaluates the variant `requested`, even if the default [style](LaunchStyle) would give the same
+    /// launch. Returns `None` if the variant does not support the call, or if the cluster caps or the backend
+    /// do not allow it.
     pub fn plan_variant(
         &self,
         requested: Variant,
@@ -131,8 +132,8 @@ fn with_reason(context: &PlanContext, choice: &Choice) -> Choice {
     Choice { reason, ..*choice }
 }
 
-/// Drops each choice whose launch equals that of the same variant in the default style, so that the tuner
-/// does not time a launch twice. The default style must come before the other styles in `choices`.
+/// Drops a choice if changing its [style](LaunchStyle) to the default would give the same launch, so that the
+/// tuner does not time a launch twice. The default style must come before the other styles in `choices`.
 fn dedup_launches(choices: impl Iterator<Item = Choice>) -> impl Iterator<Item = Choice> {
     let mut latest_default: Option<(Variant, SelectionLaunch)> = None;
     choices.filter(move |choice| {
@@ -146,10 +147,12 @@ fn dedup_launches(choices: impl Iterator<Item = Choice>) -> impl Iterator<Item =
     })
 }
 
-/// Returns the fastest variant that fits in `workspace_bytes`. The search starts with the *competing*
-/// variants, which pass the pruning rules. If none fits, it tries them again with the grid kernels limited to
-/// one block per segment, and then does the same with all variants. Pruning therefore affects which launch is
-/// chosen, but never makes a call fail.
+/// Returns the fastest variant that fits in `workspace_bytes`.
+///
+/// The search starts with the *competing* variants, which pass the pruning rules. If none of them fits, it
+/// tries them again with the grid kernels limited to one block per segment. If that fails too, it repeats
+/// both attempts with the pruned variants included. Pruning therefore affects which launch is chosen, but
+/// never makes a call fail.
 fn fastest_choice(context: &PlanContext, workspace_bytes: u64) -> Option<Choice> {
     // A forced family is tried before all others. Among its variants, those without auxiliary launches are
     // preferred.

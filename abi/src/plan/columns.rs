@@ -1,5 +1,10 @@
 //! Decides which calls use the column kernel, and plans its launches.
 //!
+//! In this kernel, each thread walks down one segment and keeps a sorted *list* of its best items in
+//! registers. The threads of a block that share a segment are its *slices* (see [`ColumnBlock`]). If there
+//! are too few segments to fill the GPU, each is split into *parts* for different blocks. The blocks then
+//! write *partial items* to the workspace, and a second launch merges them.
+//!
 //! The kernel is chosen by a rule instead of the cost model, so it is not a [family](super::Family).
 
 use super::launch::{KernelName, LaunchShape};
@@ -11,9 +16,10 @@ use crate::params::{
 
 const THREADS: u32 = ColumnParams::THREADS;
 const WARP_SIZE: u32 = 32;
-/// The unit in which a GPU reads memory.
+/// The size of a *sector*, the unit in which a GPU reads memory.
 const SECTOR_BYTES: u32 = 32;
-/// A second launch takes about as long as a thread needs for this many keys.
+/// Segments are split to fill the GPU only if a thread would otherwise read more keys than this. Splitting
+/// needs a second launch, which takes about as long as a thread needs for this many keys.
 const MAX_KEYS_WITHOUT_SPLIT: u32 = 64;
 
 /// The segments of a call, as far as they determine the launches of the column kernel.
@@ -23,7 +29,8 @@ pub struct Columns {
     pub key_width: KeyWidth,
     /// The number of segments, at least 1.
     pub count: u32,
-    /// The number of consecutive segments that start at consecutive elements. It is 1 for ordinary rows.
+    /// The number of consecutive segments that start at consecutive elements. For example, it is the number
+    /// of columns when a call selects down the columns of a row-major matrix. It is 1 for ordinary rows.
     pub adjacent: u32,
     /// The maximum number of keys in a segment, at least 1.
     pub len: u32,
@@ -36,7 +43,8 @@ pub struct Columns {
 pub struct ColumnPlan {
     /// The segments that were planned for.
     pub columns: Columns,
-    /// The number of blocks that share a segment. If it is more than 1, a second launch merges their items.
+    /// The number of *parts* into which a segment is split, each for a different block. If it is more than 1,
+    /// a second launch merges the items of the parts.
     pub parts: u32,
     /// The maximum number of keys in a part.
     pub keys_per_part: u32,
@@ -49,14 +57,16 @@ pub struct ColumnPlan {
 impl Columns {
     /// The maximum length of ordinary rows for which the column kernel [is faster](Self::is_faster).
     pub const MAX_ROW_LEN: u32 = 1024;
-    /// The maximum distance between consecutive keys of a segment, or between their booleans in a mask. The kernel
-    /// multiplies it as a signed 32-bit number.
+    /// The maximum distance in bytes between consecutive keys of a segment, or between their booleans in a
+    /// mask. The kernel multiplies it as a signed 32-bit number.
     pub const MAX_STRIDE_BYTES: u64 = i32::MAX as u64;
 
     /// Returns whether the column kernel is faster than the kernels that the planner would choose.
     ///
-    /// Its work per key grows with the length of a thread's list. Long lists therefore pay only if there are
-    /// enough segments, so that few lists have to be merged, or enough keys that a copy would cost more.
+    /// Each thread keeps a sorted list of its best items, and the work per key grows with the length of that
+    /// list. Long lists therefore pay off mainly in two cases. With many segments, few threads share each
+    /// segment, so few lists have to be merged. With many keys, the copy into rows that the other kernels
+    /// need would cost more.
     pub const fn is_faster(self, has_mask: bool) -> bool {
         let key_bytes = self.key_width.bytes();
         if self.adjacent > 1 {
@@ -72,7 +82,8 @@ impl Columns {
         }
     }
 
-    /// Returns whether a thread's list has at most four items. Such lists cost little beside the loads.
+    /// Returns whether each thread keeps at most four items in its sorted list. Maintaining so short a list
+    /// takes little time compared with loading the keys.
     pub const fn has_short_lists(self) -> bool {
         self.items <= 4
     }
@@ -92,23 +103,26 @@ impl Columns {
             parts = parts.max(parts_to_fill_gpu.min(keys_per_thread / (2 * self.min_keys_per_thread())));
         }
         let keys_per_part = self.len.div_ceil(parts);
-        // Rounding the parts up may have left the last ones without keys.
+        // `keys_per_part` was rounded up, which may have left the last parts without keys.
         let parts = self.len.div_ceil(keys_per_part);
 
+        // The second launch selects from the partial items, which are stored like the columns of a matrix.
         let partial_items = Self { adjacent: self.count, len: parts * self.items, ..self };
         let merge_block = partial_items.arrange_block(target_threads, 1);
-        // The second launch reads the partial items at a stride of one item per segment.
+        // Consecutive partial items of a segment are `count` elements of up to 8 bytes apart. The limit of
+        // 2^28 keeps that stride within `MAX_STRIDE_BYTES`.
         let can_merge = partial_items.len <= self.max_keys_per_block() && self.count < 1 << 28;
         let fits = (parts == 1 || can_merge) && blocks_per_part * u64::from(parts) <= crate::MAX_GRID_BLOCKS;
         fits.then_some(ColumnPlan { columns: self, parts, keys_per_part, block, merge_block })
     }
 
-    /// Returns the length of a thread's list.
+    /// Returns the length of the sorted list in which a thread keeps its best items.
     const fn list_len(self) -> u32 {
         self.items.next_power_of_two()
     }
 
-    /// Returns the number of keys below which a thread would spend more time on merging lists than on its keys.
+    /// Returns the number of keys below which a thread would spend more time on merging lists than on its
+    /// keys.
     fn min_keys_per_thread(self) -> u32 {
         ColumnParams::KEYS_PER_BATCH.max(self.list_len())
     }
@@ -117,6 +131,7 @@ impl Columns {
         SECTOR_BYTES / self.key_width.bytes()
     }
 
+    /// Returns the maximum number of keys that a block can read from one segment.
     const fn max_keys_per_block(self) -> u32 {
         if self.key_width.bytes() <= 2 { ColumnParams::MAX_NARROW_KEYS } else { u32::MAX }
     }
@@ -125,16 +140,18 @@ impl Columns {
     /// covers at least `min_segments` segments.
     fn arrange_block(self, target_threads: u64, min_segments: u32) -> ColumnBlock {
         let slices_to_fill_gpu = (target_threads / u64::from(self.count)).min(THREADS.into()) as u32;
-        // If there are few adjacent segments, it takes several slices to read whole sectors. That pays only
-        // if each slice has several times as many keys as its list has items.
+        // If there are few adjacent segments, it takes several slices (threads per segment) to read whole
+        // sectors. That pays off only if each slice has several times as many keys as its list has items.
         let slices_to_fill_sectors =
             (self.keys_per_sector() / self.adjacent).min(self.len.div_ceil(8.max(4 * self.list_len())));
         let max_slices = self.len.div_ceil(self.min_keys_per_thread()).min(THREADS / min_segments);
         let slices = slices_to_fill_gpu.max(slices_to_fill_sectors).clamp(1, max_slices);
 
+        // With fewer adjacent segments than a warp has lanes, make each strip exactly one set of adjacent
+        // segments, so that consecutive threads read consecutive elements.
         if slices > 1 && self.adjacent < WARP_SIZE && self.adjacent * slices <= THREADS {
             let strips = THREADS / (self.adjacent * slices);
-            // Further slices take up the threads that are too few for another strip.
+            // The threads that are too few for another strip become additional slices.
             let slices = Divisor::new(THREADS / (self.adjacent * strips));
             return ColumnBlock { strips, slices, width: Divisor::new(self.adjacent) };
         }
@@ -188,8 +205,9 @@ impl ColumnPlan {
         let (block, partial_indices) = (self.block(pass), workspace + self.partial_indices_offset());
         let mut keys_per_block = self.keys_per_part;
         if pass == ColumnPass::Merge {
-            // The first launch has applied the call's mask. The second one has to skip the unused slots, so
-            // its mask is the highest byte of each partial index.
+            // The first launch has applied the call's mask. The second launch has to skip the unused slots
+            // among the partial items. Its mask is therefore byte 3 of each 4-byte partial index, which is
+            // nonzero only if `ColumnParams::USED_SLOT` is set.
             call.options.eligibility.mask = 0;
             let starts = SegmentStarts::new(AxisStrides { outer_stride: 4, ..AxisStrides::NONE });
             booleans = BooleanMask { address: partial_indices + 3, starts, stride: 4 * u64::from(count) };
@@ -211,8 +229,8 @@ impl ColumnPlan {
         }
     }
 
-    /// Returns the size of the workspace in bytes. It holds the keys of all partial items, and then their
-    /// indices.
+    /// Returns the size of the workspace in bytes. It holds the items that the parts have selected: first all
+    /// of their keys, and then their 4-byte indices.
     pub const fn workspace_bytes(&self) -> u64 {
         self.partial_indices_offset() + 4 * self.partial_item_count()
     }

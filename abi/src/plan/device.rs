@@ -16,7 +16,8 @@ pub struct ActiveClusters {
     pub two_blocks_per_sm: u32,
 }
 
-/// The properties of a GPU that the planner depends on.
+/// The properties of a particular GPU that the planner depends on. [`crate::arch::DeviceLimits`] is a
+/// different type, which has the documented limits of a whole compute capability.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct DeviceLimits {
     /// The maximum dynamic shared memory of a block after opting in, in bytes.
@@ -54,6 +55,8 @@ impl DeviceLimits {
     /// Estimates how many SMs clusters of `width` blocks can use. A cluster must fit within one GPC, so wide
     /// clusters leave some SMs of each GPC unused.
     pub(super) fn usable_sms(&self, width: u32) -> u32 {
+        // The divisors approximate the occupancy in `Self::H200`, where clusters of 4 or 8 blocks use 120 of
+        // the 132 SMs, and clusters of 16 use 112.
         let unused = match width {
             ..4 => 0,
             4..16 => self.sm_count / 11,
@@ -88,8 +91,8 @@ impl DeviceLimits {
         sm_limit.min(self.driver_cluster_limit(width, blocks_per_sm)).max(1)
     }
 
-    /// Returns how many clusters of `width` blocks run at once according to the driver. For more than two
-    /// blocks per SM, the figure for two is scaled up.
+    /// Returns how many clusters of `width` blocks run at once according to the driver. The driver was
+    /// queried only for one and two blocks per SM, so for more blocks the second figure is scaled up.
     fn driver_cluster_limit(&self, width: u32, blocks_per_sm: u32) -> u32 {
         let active_clusters = self.max_active_clusters[width.ilog2() as usize];
         if blocks_per_sm == 1 {

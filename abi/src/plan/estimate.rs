@@ -1,8 +1,8 @@
 //! Estimates the total time of all launches of a [`Choice`].
 //!
 //! If the lengths are in device memory, the estimate covers two cases. In the first, all rows are *full*:
-//! they have the length that the launch is sized for. In the second, the rows have *mixed lengths*: a few are
-//! full, and the others are much shorter.
+//! they have the length that the launch is sized for. In the second, the rows have *mixed lengths*: a few
+//! *long* rows have at least the full length, and the others are much shorter.
 
 use crate::params::{RowAssignment, ServingPlan};
 use crate::plan::choice::Choice;
@@ -15,21 +15,23 @@ use crate::plan::rules::AssumedLengths;
 use crate::plan::sort::{self, SortLaunch};
 use crate::policy::CollectMemory;
 
-/// For mixed lengths, the cost model assumes that one row in ten has the maximum length.
+/// For mixed lengths, the cost model assumes that one row in ten is long.
 const ROWS_PER_FULL_ROW: u64 = 10;
-/// For mixed lengths, the cost model assumes that the other rows have three keys per selected item.
+/// For mixed lengths, the cost model assumes that a short row has three keys per selected item.
 const SHORT_ROW_KEYS_PER_ITEM: u32 = 3;
 
 /// The work of all launches with which a variant runs a call. [`Costs`] converts it into a time.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Estimate {
-    /// The work of the selection kernel if all rows have the maximum length.
+    /// The work of the selection kernel if all rows are *full*, which means that they have the length that
+    /// the launch is sized for.
     full_row_work: LaunchWork,
     /// The work of the selection kernel for mixed lengths, or `None` if no row can be much shorter than a
     /// full one.
     mixed_length_work: Option<MixedLengthWork>,
-    /// The work of the launch that zeroes the counters of a divided launch. The grid kernel needs such a
-    /// launch too, but its time is included in that kernel's coefficients.
+    /// The work of the launch that zeroes the counters of a [divided](crate::plan::LaunchStyle::Divided)
+    /// launch. The grid kernel needs such a launch too, but its time is included in that kernel's
+    /// coefficients.
     pub zero_fill_work: Option<LaunchWork>,
     /// The work of [`Choice::short_row_launch`].
     short_row_work: Option<LaunchWork>,
@@ -38,16 +40,16 @@ pub struct Estimate {
     auxiliary_work: AuxiliaryWork,
 }
 
-/// The work of one launch that has both full rows and short rows.
+/// The work of one launch that has both long rows and short rows.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct MixedLengthWork {
-    /// The work for the full rows alone.
+    /// The work for the long rows alone.
     long_rows: LaunchWork,
-    /// The work if every row, including the full ones, were short.
+    /// The work if every row, including the long ones, were short.
     short_rows: LaunchWork,
     /// Whether the launch is a divided launch of the serving kernel.
     is_divided: bool,
-    /// The probability that a call has no full row.
+    /// The probability that a call has no long row.
     all_short_probability: f64,
 }
 
@@ -68,8 +70,9 @@ impl MixedRows {
         if lengths == AssumedLengths::Full || short_len >= full_rows.len {
             return None;
         }
-        // A known mean limits the long rows: even if they held all keys, they would be only
-        // `ROWS_PER_FULL_ROW` times as long as the mean.
+        // A long row has the maximum length, unless a known mean rules that out: even if the long rows held
+        // all keys, they would be only `ROWS_PER_FULL_ROW` times as long as the mean. A long row is never
+        // shorter than a full row.
         let max_long_len =
             problem.mean_length.map_or(u64::MAX, |mean| mean.saturating_mul(ROWS_PER_FULL_ROW));
         let len = full_rows.len.max(max_long_len.min(problem.max_len().into()) as u32);
@@ -124,8 +127,8 @@ impl Estimate {
         self.extra_work().chain(mixed_work).chain([&self.full_row_work]).map(|work| work.model)
     }
 
-    /// Returns the estimated time. If the rows may be short, this is the geometric mean of the times for full
-    /// rows and for mixed lengths, so that saving 1 % counts the same in both cases.
+    /// Returns the estimated time in nanoseconds. If the rows may be short, this is the geometric mean of the
+    /// times for full rows and for mixed lengths, so that saving 1 % counts the same in both cases.
     pub fn nanoseconds(&self, costs: &Costs) -> f64 {
         let full_time = self.time_with_full_rows(costs);
         if self.mixed_length_work.is_none() {
@@ -140,7 +143,7 @@ impl Estimate {
         self.nanoseconds(costs) as u64
     }
 
-    /// Returns the time in nanoseconds if all rows have the maximum length.
+    /// Returns the time in nanoseconds if all rows have the length that the launch is sized for.
     pub fn time_with_full_rows(&self, costs: &Costs) -> f64 {
         costs.time(&self.full_row_work) + self.extra_time(costs)
     }
@@ -171,7 +174,7 @@ impl MixedLengthWork {
         let overhead = costs.launch_overhead(self.long_rows.model);
         let all_short_time = costs.time(&self.short_rows);
 
-        // A full row may start in a later wave, and may share its SM with other rows. `late_start` and
+        // A long row may start in a later wave, and may share its SM with other rows. `late_start` and
         // `sm_sharing` are 0 if the respective case cannot happen, and approach 1 as the load grows.
         let SmLoad { waves, blocks } = self.short_rows.load;
         let (late_start, sm_sharing) = (1.0 - 1.0 / waves, 1.0 - 1.0 / blocks);
@@ -183,7 +186,7 @@ impl MixedLengthWork {
         // the smaller time is added.
         let serial_fraction = factors.serial_fraction + factors.later_wave_serial_fraction * late_start;
         let mixed_time = overhead + long_time.max(short_time) + long_time.min(short_time) * serial_fraction;
-        // Take the weighted mean with the case in which no row is full.
+        // Take the weighted mean with the case in which no row is long.
         mixed_time + self.all_short_probability * (all_short_time - mixed_time)
     }
 }
@@ -194,7 +197,7 @@ fn geometric_mean(a: f64, b: f64) -> f64 {
     (0..6).fold(a.midpoint(b), |mean, _| mean.midpoint(a * b / mean))
 }
 
-/// Returns the probability that none of `rows` rows with mixed lengths has the maximum length.
+/// Returns the probability that none of `rows` rows with mixed lengths is long.
 fn no_full_row_probability(rows: u64) -> f64 {
     /// From this many rows on, the probability is below 1 %, and is treated as 0.
     const MIN_ROWS_FOR_CERTAINTY: u64 = 48;

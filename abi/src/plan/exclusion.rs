@@ -14,10 +14,11 @@ pub enum ServingExclusion {
     UnsupportedKeyWidth,
     /// The selected items do not fit in a block's list in shared memory.
     TooManyItems,
-    /// The caller forces a backend, which is taken as a request for that backend's other kernels.
+    /// The caller forces a backend, which is taken as a request for that backend's kernels other than the
+    /// serving kernel.
     ForcedBackend,
-    /// The caller restricts the clusters, which is taken as a request for the kernels that these restrictions
-    /// are meant for.
+    /// The caller has changed the default [`ClusterPolicy`]. That is taken as a request for the kernels that
+    /// the policy is meant for, such as cluster radix.
     ClusterCaps,
 }
 

@@ -9,7 +9,8 @@ use crate::plan::variant::{Family, Variant};
 use crate::policy::{ClusterSizing, SortedBy};
 use crate::selector::Backend;
 
-/// The stages of a call that the selection kernel performs itself, in addition to selecting.
+/// Besides selecting, a call may have two *stages*: applying the options, and sorting the items. This type
+/// says which of them the selection kernel performs itself.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum FusedStages {
     /// The kernel applies the options, and sorts the items if the call asks for that.

@@ -31,8 +31,8 @@ macro_rules! kernel_for {
     }};
 }
 
-/// Like `kernel_for!`, but takes a `Problem`, and returns the kernel's form with options if the problem has
-/// options.
+/// Like `kernel_for!`, but takes a `Problem`, and returns the version of the kernel that supports options if
+/// the problem has any.
 macro_rules! kernel_for_problem {
     ($problem:expr, $family:literal $(, $suffix:literal)*) => {
         if $problem.has_options {
@@ -81,9 +81,12 @@ pub struct RadixPlan {
     /// The kernel for large k always streams. Otherwise a block can stream only if it has more chunks than
     /// stages, and the policy's [`Streaming`](crate::policy::Streaming) setting decides whether it does.
     pub is_streaming: bool,
-    /// Whether the kernel for large k runs, which reads all keys twice and uses no delegates. It is chosen if
-    /// the keys are contiguous, k is too large for delegates to give a bound, and the selected items do not
-    /// fit in the candidate buffers. It is never chosen for short segments that get a single block.
+    /// Whether the kernel for large k runs, which reads all keys twice and uses no delegates. (A *delegate*
+    /// is the best of a few keys, and the k-th best delegate bounds the k-th key.)
+    ///
+    /// That kernel is chosen if the keys are contiguous, k is too large for delegates to give a bound, and
+    /// the selected items do not fit in the candidate buffers. It is never chosen for short segments that get
+    /// a single block, in a portable launch, or if the policy forbids streaming.
     pub uses_large_k_kernel: bool,
     /// The maximum number of a segment's chunks that one block (one *rank* of the cluster) owns.
     pub chunks_per_rank: u32,

@@ -19,7 +19,7 @@ pub(super) struct TimeLowerBounds {
     planner: Planner,
     /// The part of the call that the selection kernel handles.
     problem: Problem,
-    /// The rows that the estimate assumes if all rows have the typical length.
+    /// The rows that the estimate assumes if all rows have the length that the launch is sized for.
     full_rows: UniformRows,
     /// The rows that the estimate assumes if most rows are much shorter, or `None` if they cannot be.
     mixed_rows: Option<MixedRows>,

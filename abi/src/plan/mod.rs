@@ -7,11 +7,16 @@
 //! | [`Family`] | one selection kernel, in all its key widths and sizes |
 //! | [`Variant`] | one way to launch a family, such as `sampled-cluster-w8`, which has clusters of 8 blocks |
 //! | [`Choice`] | all launches with which a variant runs a call, and their estimated time |
+//! | [style](LaunchStyle) | what distinguishes two variants of a family that have the same cluster width |
+//! | form | one of several compiled versions of a kernel, such as the version that supports options |
+//! | item | a selected key together with its index |
+//! | bound | a threshold that at least k keys are expected to pass. The keys that pass are the *candidates*. A *lower bound* or *cost bound* instead refers to a time |
 //! | selection kernel | the kernel that finds the best keys, as opposed to the other kernels of a call |
 //! | options | features beyond selecting and sorting by key, such as a mask or a page table |
 //! | auxiliary launches | additional launches that apply the options, if the selection kernel does not |
 //! | compaction | auxiliary launches that pass the keys or the items through the workspace |
 //! | grid kernel | the gather algorithm without clusters. [`Family`] relates all families to their algorithms |
+//! | divided launch | a launch of the serving kernel in which one wave of blocks shares out the rows by length, and a long row may get several blocks |
 //! | [backend](crate::selector::Backend) | a class of families: *baseline* (at most a block per segment), *cluster* or *grid* |
 //! | width | the number of blocks per cluster, unless it is a key width |
 //! | cluster caps | the caller's restrictions on clusters, in [`Planner::policy`] |
@@ -40,17 +45,19 @@
 //! | which variants need not be evaluated | `shortlist.rs`, `lower_bound.rs` |
 //!
 //! `abi/plans.txt` records the choices for thousands of calls, each with an unlimited workspace. The test
-//! `abi/tests/abi/map_of_plans.rs` writes that file. A line marked `ragged` is a call whose segments have
-//! different lengths, and shows their mean. The host's only upper bound on such a length is the total number
-//! of keys, so the launch is sized for `Problem::typical_len` instead.
+//! `abi/tests/abi/map_of_plans.rs` writes that file.
+//!
+//! In that file, a line marked `ragged` is a call whose segments have different lengths, and shows their
+//! mean. The host's only upper bound on such a length is the total number of keys, so the launch is sized for
+//! `Problem::typical_len` instead.
 //!
 //! # An example
 //!
 //! This call selects the 64 best keys of one row of 1,048,576 32-bit integers on an H200. No warp or block
-//! can hold that many keys in registers, so those families are dropped. The grid kernel (the variant
-//! `sampled-cooperative`) spreads the row over 132 blocks, which exchange their candidates through the
-//! workspace. A call without a workspace gets a cluster instead. If the grid kernel would be faster, the
-//! choice says how much workspace that kernel needs.
+//! can hold that many keys in registers, so the families that keep a row in registers are dropped. The grid
+//! kernel (the variant `sampled-cooperative`) spreads the row over 132 blocks, which exchange their
+//! candidates through the workspace. A call without a workspace gets a cluster instead. If the grid kernel
+//! would be faster, the choice says how much workspace that kernel needs.
 //!
 //! ```
 //! use cluster_topk_abi::key_order::KeyWidth;

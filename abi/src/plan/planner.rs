@@ -60,7 +60,7 @@ impl Planner {
         if !self.capability.cluster_capable() {
             return None;
         }
-        // The policy calls the gather kernel a kernel that "reads the keys once".
+        // The policy's settings for kernels that read the keys only once apply to the gather kernel.
         let max_policy_width = self.policy.read_once_width(problem.max_items().into())?;
         Some(max_policy_width.min(self.limits.max_cluster_width))
     }

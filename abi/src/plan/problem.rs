@@ -36,7 +36,7 @@ pub enum AuxiliaryLaunches {
     /// One launch after the selection kernel translates the selected indices.
     MapIndices,
     /// The selection kernel writes the items to the workspace, and a final launch writes them to the outputs.
-    /// The host plans each selection within a compaction as a separate call.
+    /// A compaction may contain a second selection, and the host plans each one as a separate call.
     Compaction {
         /// The bytes of workspace that the compaction itself needs.
         workspace_bytes: u64,
@@ -79,9 +79,9 @@ bitflags::bitflags! {
         const KTH_OUTPUTS = 1 << 10;
         /// Offsets or a page table translate the indices.
         const MAPS_INDICES = 1 << 11;
-        /// The call has at least one of the arguments that exist for sparse-attention indexers. This alone
-        /// does not mean that it has options: kernels without options support some of them, such as row
-        /// starts.
+        /// The call has at least one argument that is meant for an *indexer*, the part of sparse attention
+        /// that selects the tokens to attend to. This flag alone does not mean that the call has options,
+        /// because kernels without options support some indexer arguments, such as row starts.
         const INDEXER_ARGUMENTS = 1 << 12;
         /// The segment lengths must be computed from indexer arguments, such as each row's start and end.
         const DERIVES_LENGTHS = 1 << 13;
@@ -143,8 +143,10 @@ pub struct Problem {
     /// The mean segment length, if the lengths are in device memory but the host knows their sum.
     pub mean_length: Option<u64>,
     /// Whether the call has options that a selection kernel could apply by itself. It is false for a call
-    /// that [always needs a compaction](CallFlags::ALWAYS_COMPACTS). If it is false, so are the next five
-    /// fields.
+    /// that [always needs a compaction](CallFlags::ALWAYS_COMPACTS).
+    ///
+    /// If it is false, so are `is_sorted_by_index`, `excludes_keys`, `is_by_magnitude`,
+    /// `has_only_network_options` and `has_only_grid_options`.
     pub has_options: bool,
     /// Whether the options include `SortedByIndex`.
     pub is_sorted_by_index: bool,
@@ -281,9 +283,11 @@ impl Problem {
         well_above_mean.min(self.max_len().into()) as u32
     }
 
-    /// Returns whether the call has many rows and selects a large fraction of each. Only such calls have been
-    /// timed on the prefill kernel with rows of mixed lengths. For other calls, the range that the kernel
-    /// estimates from its small key sample would also miss the k-th key too often.
+    /// Returns whether the call has many rows and selects a large fraction of each.
+    ///
+    /// The prefill kernel competes only for these calls, for two reasons. No other calls have been timed on
+    /// it with rows of mixed lengths. And it estimates the range of its histogram from a small key sample,
+    /// which would miss the k-th key too often in other calls.
     pub(super) const fn is_prefill_shaped(&self) -> bool {
         self.num_segments >= 512 && self.selects_large_fraction()
     }

@@ -11,9 +11,10 @@ use crate::selector::{Backend, BackendOverride, UnsupportedRequest, select_backe
 /// What an estimate assumes about the lengths of the rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AssumedLengths {
-    /// All rows have the maximum length.
+    /// All rows are *full*: they have the length that the launch is sized for, which is usually the maximum
+    /// length.
     Full,
-    /// Either all rows have the maximum length, or most rows are much shorter. The estimate is the geometric
+    /// Either all rows are [full](Self::Full), or most rows are much shorter. The estimate is the geometric
     /// mean of the two cases.
     MayBeShort,
 }
@@ -21,10 +22,10 @@ pub enum AssumedLengths {
 /// A rule that keeps a variant from competing for a call, although the variant supports the call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PruningRule {
-    /// The caller sets cluster caps or forces a backend. These settings are meant for the *plain* kernels,
-    /// which are all except the serving and prefill kernels. The serving kernel then competes only for calls
-    /// with options or with rows that may be short. With cluster caps, the prefill kernel does not compete at
-    /// all.
+    /// The caller sets [cluster caps](Planner::policy) or forces a backend. These settings are meant for the
+    /// kernels other than serving and prefill, which this rule calls *plain*. The serving kernel then
+    /// competes only for calls with options or with rows that may be short. With cluster caps, the prefill
+    /// kernel does not compete at all.
     PlainKernelsRequested,
     /// The prefill kernel competes only for calls that have many rows and select a large fraction of each.
     NotPrefillShaped,
@@ -63,6 +64,8 @@ pub(super) struct PlanContext<'a> {
     /// The backend that the caller forces, or else the default backend for this segment length and device.
     pub(super) backend: Backend,
     pub(super) is_backend_forced: bool,
+    /// Whether the caller's [`ClusterPolicy`] differs from the default, other than by allowing wider
+    /// clusters.
     pub(super) has_cluster_caps: bool,
     /// Whether the caller asks for [`ClusterSizing::Portable`].
     pub(super) is_portable: bool,
@@ -82,7 +85,8 @@ impl<'a> PlanContext<'a> {
         let is_anything_forced = is_backend_forced || is_portable || planner.forced_family.is_some();
         let may_be_short = problem.has_device_lengths && !is_anything_forced;
         let lengths = if may_be_short { AssumedLengths::MayBeShort } else { AssumedLengths::Full };
-        // The default limit is the portable width. A higher limit restricts nothing, so it is not a cap.
+        // By default, clusters are limited to the portable width of 8. A higher limit restricts nothing, so
+        // it does not count as a cap.
         let max_cluster_width =
             planner.policy.max_cluster_width.filter(|&cap| cap <= MAX_PORTABLE_CLUSTER_WIDTH);
         let has_cluster_caps =
@@ -186,8 +190,8 @@ impl<'a> PlanContext<'a> {
             Family::SampledCooperative => {
                 self.problem.typical_len() < MIN_LONG_ROW_LEN && !self.is_backend_forced
             }
-            // These kernels need auxiliary launches to select by magnitude, so in that case they still
-            // compete.
+            // The subwarp and warp kernels still compete for rows that may be short. With auxiliary launches
+            // they compete only to select by magnitude, which they cannot do in any other way.
             Family::Subwarp | Family::Warp => uses_auxiliary_launches && !self.problem.is_by_magnitude,
             family => uses_auxiliary_launches || !(family.is_serving() || family.is_prefill()),
         }

@@ -27,7 +27,8 @@ impl Shortlist {
     pub(super) fn new(context: &PlanContext, competes: impl Fn(Variant) -> bool) -> Self {
         let PlanContext { planner, problem, lengths, .. } = *context;
         let mut list = Self { entries: [ShortlistEntry { min_time_ns: 0, variant_index: 0 }; _], len: 0 };
-        // Variants with the same `FusedStages` share a `TimeLowerBounds`, which is created on first use.
+        // Variants with the same `FusedStages` share a `TimeLowerBounds`, which is created on first use. The
+        // array has one element for each value of that enum.
         let mut bounds_by_fused_stages = [None, None, None];
         // The variants with auxiliary launches come last, and only a call with options can use them.
         let variants =

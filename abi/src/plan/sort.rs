@@ -51,7 +51,8 @@ pub struct SortLaunch {
     pub tail_launch: Option<SortTailLaunch>,
 }
 
-/// A second launch of the same sort kernel, for the segments that the first launch has no SMs left for.
+/// A second launch of the grid sort. If the first launch gives each of its segments so many blocks that no
+/// SMs remain for the last segments, this launch sorts those.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SortTailLaunch {
     /// The index of the first segment that this launch sorts.
@@ -107,9 +108,9 @@ impl BlockSortShape {
     }
 }
 
-/// Plans the sort. It uses the block sort if a block can hold a segment's items, unless spreading the items
-/// over idle SMs saves more than the grid sort's overhead. Otherwise it uses the grid sort, which divides the
-/// SMs among the segments.
+/// Plans the sort. The grid sort, which divides the SMs among the segments, runs in two cases: if a block
+/// cannot hold a segment's items, or if spreading them over idle SMs saves more than the grid sort's
+/// overhead. Otherwise the block sort runs.
 pub(super) fn launch(problem: &Problem, limits: &DeviceLimits) -> SortLaunch {
     let items = problem.max_items();
     // A call with more than `u32::MAX` segments is rejected when its selection launch is planned.
@@ -170,7 +171,7 @@ pub(super) fn launch(problem: &Problem, limits: &DeviceLimits) -> SortLaunch {
     };
     let index_rows = SortWorkspace::double_buffered(ordered_key_bytes, items.into());
     let exchange_offset = index_rows.bytes(problem.num_segments);
-    // Each segment has one exchange area, unless a single block sorts it.
+    // Each segment has one exchange area of 4-byte words, unless a single block sorts it.
     let offset_after_exchanges = |segments: u32| {
         exchange_offset + u64::from(4 * GridWorkspace::exchange_words(policy.buckets) * segments)
     };

@@ -62,6 +62,7 @@ impl WarpMemory {
     #[must_use]
     pub const fn new(ordered_key_bytes: u32, keys_per_lane: u32) -> Self {
         let keys = keys_per_lane * LANES;
+        // Only 8-byte ordered keys need a separate array of 16-bit indices.
         let index_bytes = if ordered_key_bytes > 4 { 2 } else { 0 };
         let max_candidates =
             if keys > Self::LARGE_K_CANDIDATES { Self::LARGE_K_CANDIDATES } else { Self::SMALL_K_CANDIDATES };
@@ -192,9 +193,11 @@ impl BlockMemory {
         }
     }
 
-    /// Returns the limit on the delegates that pass the bound, above which the block does not stage its keys.
-    /// The limit is a fifth of the staging capacity, because more keys than delegates pass, and these keys
-    /// are spread unevenly over the threads.
+    /// Returns the maximum number of delegates that may pass the bound if the block is to stage its keys. A
+    /// *delegate* is the best key of a small group of keys.
+    ///
+    /// The limit is only a fifth of the staging capacity, for two reasons: more keys than delegates pass the
+    /// bound, and these keys are spread unevenly over the threads.
     #[must_use]
     pub const fn max_delegates_for_staging(self) -> u32 {
         self.staged_keys_per_thread * self.threads / 5

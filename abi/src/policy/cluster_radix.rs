@@ -93,7 +93,7 @@ impl ClusterPolicy {
     /// width of 8, because only the driver knows whether a device can run wider clusters.
     #[must_use]
     pub fn read_once_width(&self, k: u64) -> Option<u32> {
-        // Only cluster radix has chunks, so a caller who changes these settings wants that kernel.
+        // These settings apply only to cluster radix, so a caller who changes them wants that kernel.
         let has_chunk_settings = self.max_resident_chunks.is_some()
             || self.streaming != Streaming::Estimated
             || self.min_chunks_per_block > 1;

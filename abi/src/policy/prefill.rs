@@ -1,8 +1,8 @@
 //! The shared memory layout of the prefill kernel.
 //!
 //! A key's *code* is the index of its histogram bucket, and the *splitter* is the bucket that contains the
-//! k-th key. The kernel ranks the splitter's keys. If there are too many, it samples them to prepare another
-//! pass with finer buckets.
+//! k-th key. The kernel *ranks* the splitter's keys, by comparing each with all others. If there are too many
+//! for that, it samples them to prepare another pass with finer buckets.
 
 /// The byte offsets of the regions in the shared memory of a prefill block. The regions of a fixed size come
 /// first, and no two regions overlap.

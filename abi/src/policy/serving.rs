@@ -28,7 +28,8 @@ pub enum ServingOutputOrder {
     /// key as well as its index, and has space for [a few unselected
     /// items](ServingMemory::MAX_EXTRA_SORTED_ITEMS).
     SortedWithKeys(u32),
-    /// The items are written in ascending index order, by the form of the kernel that is compiled for that.
+    /// The items are written in ascending index order, by a version of the kernel that is compiled for this
+    /// order.
     Ascending(u32),
 }
 
@@ -42,17 +43,19 @@ impl ServingMemory {
     pub const MAX_ROWS_PER_BLOCK: u32 = 256;
     /// Number of histogram buckets that the general path sums into one bucket of a second, coarser histogram.
     pub const FINE_BUCKETS_PER_COARSE: u32 = 128;
-    /// Maximum padding that a block needs when it keeps all of its keys in shared memory. Despite the name,
-    /// it counts 4-byte words rather than 8-byte slots. Each key takes one such word.
+    /// Maximum padding, in 4-byte words, that a block needs when it keeps all of its keys in shared memory.
+    /// Each key takes one word, and the unaligned keys at both ends of a row are padded to whole vectors.
     pub const PADDING_WORDS: u32 = 24;
     /// Maximum number of items that the fast path sorts in addition to the selected ones. The extra items are
     /// the unselected keys of the splitter (the bucket that contains the k-th key).
     pub const MAX_EXTRA_SORTED_ITEMS: u32 = Self::max_ranked_keys(1024);
-    /// Offset of the histogram, in bytes. The regions of a fixed size come before it.
+    /// Offset of the histogram, in bytes. The kernel allocates its regions of a fixed size from the bytes
+    /// before this offset.
     pub const HISTOGRAM_OFFSET: u32 = 7184;
 
     /// Returns the maximum number of keys in the splitter (the bucket that contains the k-th key) that a
-    /// block of `threads` threads ranks. Ranking more keys would take longer than another pass.
+    /// block of `threads` threads *ranks*, by comparing each with all others. Ranking more keys would take
+    /// longer than another pass.
     #[must_use]
     pub const fn max_ranked_keys(threads: u32) -> u32 {
         if threads < 1024 { 128 } else { 256 }

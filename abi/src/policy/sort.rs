@@ -10,8 +10,7 @@ use crate::policy::{ClusterPolicy, ClusterSizing, GridPolicy};
 pub const MAX_FUSED_SORT_ITEMS: u64 = 2048;
 
 // The cluster radix and grid kernels must be able to sort any number of items up to the limit. The planner
-// chooses the other kernels only if their blocks can sort all items. `order()` and `sort_policy()` both
-// return the kernel's `BucketSortPolicy`.
+// chooses the other kernels only if their blocks can sort all items.
 const _: () = {
     assert!(ClusterPolicy::DEFAULT.sort_policy().capacity() as u64 >= MAX_FUSED_SORT_ITEMS);
     assert!(GridPolicy::DEFAULT.sort_policy().capacity() as u64 >= MAX_FUSED_SORT_ITEMS);

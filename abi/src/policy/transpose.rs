@@ -37,7 +37,9 @@ impl TransposeTile {
         let max_height = Self::MAX_KEYS / inner_size.min(Self::SQUARE_SIDE).next_power_of_two();
         let height = if length <= 2 * Self::SQUARE_SIDE { length } else { length.min(max_height) };
         let width_log2 = (Self::MAX_KEYS / height).min(Self::THREADS).ilog2();
-        // With this pitch, the 32 keys that a warp has loaded are stored to 32 different banks.
+        // With this pitch, the 32 keys that a warp has loaded are stored to 32 different banks. In a tile of
+        // at least 32 segments, those keys belong to 32 segments, so any odd pitch works. In a narrower tile,
+        // each segment has `32 >> width_log2` of them, so the segments must start that many banks apart.
         let pitch =
             if width_log2 >= 5 { height | 1 } else { height.next_multiple_of(32) + (32 >> width_log2) };
         Self { width_log2, height, height_reciprocal: (1u32 << 31).div_ceil(height), pitch }
@@ -55,7 +57,7 @@ impl TransposeTile {
     #[must_use]
     #[inline(always)]
     pub const fn segment_and_key(self, position: u32) -> (u32, u32) {
-        // This is `position / height`.
+        // This is `position / height`, computed as `position * height_reciprocal / 2^31`.
         let segment = (((position << 1) as u64 * self.height_reciprocal as u64) >> 32) as u32;
         (segment, position - segment * self.height)
     }

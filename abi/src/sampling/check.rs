@@ -121,7 +121,8 @@ impl SurvivalCheck {
     #[must_use]
     #[inline(always)]
     pub fn approximate_weight(self, logit: f32, multiply_add: impl Fn(f32, f32, f32) -> f32) -> f32 {
-        /// Adding this bias rounds to an integer, and leaves that integer in the low bits.
+        /// The floats around this bias are exactly the integers. Adding it therefore rounds to an integer,
+        /// and leaves that integer in the low bits.
         const ROUNDING_BIAS: f32 = (3 << 22) as f32;
         /// The polynomial that approximates 2^x between −1/2 and 1/2 with the smallest relative error.
         const EXP2_COEFFICIENTS: [f32; 5] =
@@ -205,7 +206,8 @@ impl SurvivalCheck {
 /// Returns the smallest value of (logit − best logit) that [passes min-p](SamplingRule::passes_min_p).
 ///
 /// The result must be exact, because many tokens may have exactly this difference. It is within two ulps of
-/// `min_exponent` × `temperature`, so the function tests the floats around that product, in ascending order.
+/// `min_exponent` × `temperature`, so the function tests the floats around that product in ascending order,
+/// starting two ulps below it. The result is the first float that passes.
 #[inline(always)]
 const fn min_difference_passing_min_p(SamplingRule { temperature, min_exponent, .. }: SamplingRule) -> f32 {
     // The floats are negative, so a smaller bit pattern is a larger value.

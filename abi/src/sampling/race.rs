@@ -68,6 +68,8 @@ impl ExponentialRace {
     #[inline(always)]
     pub const fn random_variate(self, token: u32) -> f32 {
         let (high_bits, [a, b, c, d]) = (uniform_bits(token, self.key_with_id_offset()), self.key);
+        // The second hash uses a rotated key. Its top 23 bits, plus a half, give a fraction strictly between
+        // 0 and 1.
         let fraction = ((keyed_hash(self.token_id(token), [b, c, d, a]) >> 9) as i32 as f32 + 0.5)
             * (1.0 / (1 << 23) as f32);
         // −ln(1 − u) = ln(1 + u / (1 − u)), where u = (`high_bits` + `fraction`) / 2^31.
@@ -218,8 +220,9 @@ impl ScoreBounds {
     #[must_use]
     #[inline(always)]
     pub const fn lower_bound(self, logit: f32, token: u32) -> f32 {
-        /// Covers the largest underestimate by [`ScoreBounds::approximate_log2`], and the rounding errors of
-        /// the exact score.
+        /// The first term covers the largest underestimate by [`ScoreBounds::approximate_log2`], which is the
+        /// maximum of log2(1 + m) − m for a mantissa m. The second covers the rounding errors of the exact
+        /// score.
         const SLACK: f32 = 0.0861 * ScoreBounds::LOG2_SCALE + 64.0;
         /// Covers the rounding errors of the bounds themselves, which grow with the logit.
         const RELATIVE_SLACK: f32 = 1.0 / (1 << 19) as f32;
@@ -241,9 +244,11 @@ impl ScoreBounds {
         !is_below
     }
 
-    /// Returns [`LOG2_SCALE`](Self::LOG2_SCALE) × log2(`x`) plus a constant, or slightly less. The high bits
-    /// of `x`, read as an integer, have this value. Moving those bits into the mantissa of the float 2^23
-    /// avoids a conversion instruction.
+    /// Returns [`LOG2_SCALE`](Self::LOG2_SCALE) × log2(`x`) plus a constant, or slightly less.
+    ///
+    /// Read as an integer, the bits of `x` are about 2^23 × (log2(`x`) + 127), so a shift by 8 gives the
+    /// scale 2^15. Adding the shifted bits to the mantissa of the float 2^23 turns them into a float without
+    /// a conversion instruction.
     #[inline(always)]
     const fn approximate_log2(x: f32) -> f32 {
         f32::from_bits(((1 << 23) as f32).to_bits() + (x.to_bits() >> 8))
@@ -262,6 +267,7 @@ const fn uniform_bits(token: u32, key: [u32; 4]) -> i32 {
 /// constant multipliers are from Chris Wellons's Hash Function Prospector.
 #[inline(always)]
 const fn keyed_hash(word: u32, [a, b, c, d]: [u32; 4]) -> u32 {
+    // `| 1` makes the multiplier odd, and only an odd multiplier gives a permutation.
     let word = word.wrapping_mul(d | 1).wrapping_add(a);
     let word = (word ^ word >> 16).wrapping_mul(0x21f0_aaad).wrapping_add(b);
     (word ^ word >> 15).wrapping_mul(0x735a_2d97).wrapping_add(c)

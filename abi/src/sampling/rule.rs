@@ -52,6 +52,7 @@ impl SamplingRule {
     #[must_use]
     #[inline(always)]
     pub const fn effective_top_k(k: i64, max_k: u32) -> u32 {
+        // For a `k` below 1, the subtraction gives a huge unsigned value, so one comparison checks both ends.
         if (k as u64).wrapping_sub(1) >= max_k as u64 { max_k } else { k as u32 }
     }
 

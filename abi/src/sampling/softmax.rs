@@ -39,7 +39,8 @@ pub struct Softmax<F> {
     multiply_add: F,
 }
 
-/// The maximum number of logits in one call of [`Softmax::accumulate`].
+/// The maximum number of logits in one call of [`Softmax::accumulate`]. With this limit, its 32-bit
+/// intermediate sums cannot overflow.
 pub const MAX_SOFTMAX_TERMS: usize = 256;
 
 /// A bit in the high half of a [`WideSum`] that records a NaN logit. Adding up the threads' partial sums then

@@ -25,14 +25,15 @@ impl ModelSet {
         core::iter::from_fn(move || {
             // An empty set has 64 trailing zeros, which is past the last model.
             let model = *Model::ALL.get(self.0.trailing_zeros() as usize)?;
+            // Clear the lowest set bit.
             self.0 &= self.0 - 1;
             Some(model)
         })
     }
 }
 
-/// The most favourable values that the work of a variant's launch can have. They are known without planning
-/// the launch, and give a lower bound on its time.
+/// The best case for a variant's launch: the least work per block, and the most concurrency. These values are
+/// known without planning the launch, and give a lower bound on its time.
 pub(in crate::plan) struct CostBound {
     /// The launch will use one of these models.
     pub possible_models: ModelSet,
@@ -48,7 +49,7 @@ pub(in crate::plan) struct CostBound {
     pub min_keys: u32,
     /// The minimum number of items that a block writes.
     pub min_items: u32,
-    /// The maximum number of bytes that one thread has in flight. It must be at least one vector.
+    /// The maximum number of bytes that one thread has in flight. It must be at least one 16-byte vector.
     pub max_bytes_in_flight_per_thread: u32,
 }
 
@@ -65,6 +66,7 @@ impl Costs {
     ) -> f64 {
         use Term::*;
         let total_blocks = rows.count.saturating_mul(bound.cluster_width.min(limits.sm_count).into());
+        // As in `SmLoad`, `blocks` and `waves` count what the busiest SM runs.
         let blocks = total_blocks.div_ceil(limits.sm_count.into());
         let (waves, blocks) = (blocks.div_ceil(bound.max_blocks_per_sm.into()) as f64, blocks as f64);
         let [threads, row_peers, keys] = [bound.threads, bound.min_row_peers, bound.min_keys].map(f64::from);

@@ -144,9 +144,10 @@ impl Term {
 pub struct Costs {
     /// The coefficient of each term in each model, indexed by `[model as usize][term as usize]`.
     pub models: [[f64; Term::ALL.len()]; Model::ALL.len()],
-    /// How the times of long and short rows combine in a launch that is not divided.
+    /// How the times of long and short rows combine in a launch that is not
+    /// [divided](crate::plan::LaunchStyle::Divided).
     pub undivided_factors: MixedLengthFactors,
-    /// How the times of long and short rows combine in a divided launch.
+    /// How the times of long and short rows combine in a [divided](crate::plan::LaunchStyle::Divided) launch.
     pub divided_factors: MixedLengthFactors,
 }
 
@@ -158,8 +159,8 @@ pub struct MixedLengthFactors {
     pub serial_fraction: f64,
     /// The amount by which `serial_fraction` grows in a launch of very many waves.
     pub later_wave_serial_fraction: f64,
-    /// How much the long rows are slowed down by starting in a later wave, and again by sharing their SMs. It
-    /// is a fraction of their time.
+    /// The maximum slowdown of the long rows from each of two causes, as a fraction of their time. A long row
+    /// may start in a later wave, and it may share its SM with other rows.
     pub long_row_slowdown: f64,
 }
 
@@ -252,8 +253,8 @@ impl Costs {
         let slot_time = (waves * cost(WaveSlot) * per_thread + blocks * cost(BlockSlot)) * block.key_slots;
         let serial_time = non_key_factor * (waves * wave_time + blocks * block_time) + key_factor * slot_time;
 
-        // The three resources that work concurrently.
-        // Each thread has at least one vector load in flight.
+        // The three resources that work concurrently. Each thread is assumed to have at least one vector load
+        // in flight.
         let bytes_in_flight = block.bytes_in_flight.max(f64::from(VECTOR_BYTES) * block.threads);
         let load_rounds = block.keys * key_bytes / bytes_in_flight;
         let wait_time = cost(WaitLoad) * load_rounds

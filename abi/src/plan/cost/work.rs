@@ -10,7 +10,8 @@ enum_with_all! {
     ///
     /// The *grid kernel* is the gather algorithm without clusters. It either *filters* the keys by a bound or
     /// *partitions* them around the k-th key. The serving kernel *streams* a row if it keeps only the
-    /// candidates, instead of all keys.
+    /// candidates, instead of all keys. In a [divided](crate::plan::LaunchStyle::Divided) launch, its blocks
+    /// share out the rows by length.
     pub enum Model {
         /// The network kernel.
         Network,
@@ -143,8 +144,9 @@ pub(in crate::plan) struct BlockWork {
     pub comparisons: f64,
 }
 
-/// Returns the number of comparisons with which a bitonic network sorts `slots` slots into runs of
-/// 2^`run_len_log2` slots each.
+/// Returns the number of comparisons with which a bitonic network sorts `slots` keys into runs of
+/// 2^`run_len_log2` keys each. Runs of 2^n keys take n (n + 1) / 2 steps, and each step makes `slots / 2`
+/// comparisons.
 pub(in crate::plan) const fn bitonic_comparisons(slots: u32, run_len_log2: u32) -> u32 {
     slots * run_len_log2 * (run_len_log2 + 1) / 4
 }
@@ -169,6 +171,7 @@ impl SmLoad {
     /// on an SM. Without clusters, `width` is 1.
     pub(in crate::plan) fn new(clusters: u64, width: u32, blocks_per_sm: u32, limits: &DeviceLimits) -> Self {
         let clusters_per_wave = |blocks_per_sm| u64::from(limits.concurrent_clusters(width, blocks_per_sm));
+        // All waves before the last one.
         let full_waves = clusters.saturating_sub(1) / clusters_per_wave(blocks_per_sm);
         // The last wave may be partial. Find the fewest blocks per SM with which all of its clusters run at
         // once.

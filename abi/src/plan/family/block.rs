@@ -37,7 +37,9 @@ pub(super) fn work(
     limits: &DeviceLimits,
 ) -> LaunchWork {
     // Usually so few keys pass the bound that the kernel compares each candidate with all others, and needs
-    // no radix pass. It does so for up to 256 candidates if k is at most 128, and for up to 512 otherwise.
+    // no radix pass. It does so for up to 256 candidates (96 in `BlockOfMoreThreads`) if k is at most 128,
+    // and for up to 512 otherwise. Above 350 items, the model assumes that there are too many candidates for
+    // that.
     let model = match rows.items {
         ..=128 => Model::BlockSmallK,
         129..=350 => Model::BlockMediumK,

@@ -56,7 +56,8 @@ pub(super) fn launch(width: u32, planner: &Planner, problem: &Problem) -> Option
     Some(SelectionLaunch::new(Family::SampledCluster, kernel, shape, params, len.div_ceil(width)))
 }
 
-/// Returns the work of a cluster's leader, which selects from the candidates of all blocks.
+/// Returns the work of a cluster's busiest block. This is the *leader*, which selects from the candidates of
+/// all blocks.
 pub(super) fn work(
     launch: &SelectionLaunch,
     rows: UniformRows,

@@ -24,7 +24,8 @@ const MAX_SINGLE_BLOCK_LEN: u32 = 16 * POLICY.threads;
 /// supports every problem.
 pub(super) fn launch(style: LaunchStyle, problem: &Problem, limits: &DeviceLimits) -> SelectionLaunch {
     let ordered_key_bytes = word_bytes(problem.key_width);
-    // The upper limit is never reached: the output of that many segments would not fit in a GPU's memory.
+    // The limit of `i32::MAX` is never reached: the output of that many segments would not fit in a GPU's
+    // memory.
     let groups = problem.num_segments.clamp(1, i32::MAX as u64) as u32;
     // A further block is useful only if each of its threads has a vector of keys to read.
     let max_useful_blocks = segment_bytes(problem).div_ceil((VECTOR_BYTES * POLICY.threads).into());
@@ -78,14 +79,16 @@ impl GridCapacities {
         let max_candidates = u64::from(POLICY.candidate_capacity(problem.key_width.bytes(), k, len));
 
         // The kernel can write unsorted items without first collecting them in a list. It gets a list for
-        // them only if enough shared memory remains for the candidates.
+        // them only if enough shared memory remains for all expected candidates, or for at least four
+        // candidates per item.
         let min_useful_capacity = max_candidates.min(4 * u64::from(k));
         let has_full_list = k <= GridPolicy::MAX_LIST_ITEMS
             && max_candidate_capacity(problem, k, limits) >= min_useful_capacity;
         let list_capacity = if has_full_list { k } else { problem.max_sorted_items() };
 
-        // Each block has an SM to itself, so it can afford a generous margin. With that margin, the kernel
-        // can compute its bound from only the best sampled key of each thread, although that bound is looser.
+        // Each block has an SM to itself, so it can afford space for three times as many candidates as the
+        // policy asks for. With that margin, the kernel can compute its bound from only the best sampled key
+        // of each thread, although that bound is looser.
         let with_margin = (3 * max_candidates).min(len.into());
         let within_smem = with_margin.min(max_candidate_capacity(problem, list_capacity, limits)) as u32;
         // If the kernel sorts the items, one block collects all of them in its candidate buffer.

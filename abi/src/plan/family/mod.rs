@@ -39,8 +39,8 @@ use crate::selector::Backend;
 
 impl Family {
     /// Returns the launch to use if a test or a measurement forces this family: its fastest variant, assuming
-    /// that every row has the typical length. Divided launches and late loads are not considered. Returns
-    /// `None` if none of the remaining variants supports the problem.
+    /// that every row has the typical length. The [styles](super::LaunchStyle) `Divided` and `LateLoads` are
+    /// not considered. Returns `None` if none of the remaining variants supports the problem.
     pub fn launch_if_forced(self, planner: &Planner, problem: &Problem) -> Option<SelectionLaunch> {
         let rows = UniformRows::new(problem, problem.num_segments, problem.typical_len());
         let launches = Variant::for_family(self)
@@ -160,8 +160,8 @@ const fn is_copy_only(family: Family, rows: UniformRows, problem: &Problem) -> b
     has_shortcut && rows.items == rows.len && !problem.is_sorted && !problem.excludes_keys
 }
 
-/// Returns the work of a step that only some launches of a kernel have: assigning the rows in a divided
-/// launch, or applying options in the grid kernel.
+/// Returns the work of a step that only some launches of a kernel have: assigning the rows in a
+/// [divided](crate::plan::LaunchStyle::Divided) launch, or applying options in the grid kernel.
 pub(super) fn optional_step_work(
     launch: &SelectionLaunch,
     rows: UniformRows,
@@ -175,9 +175,9 @@ pub(super) fn optional_step_work(
         return None;
     }
     // The grid kernel supports two kinds of options: selection by magnitude, and outputs about the k-th key.
-    // Its form with options lacks the shortcut that selects from the candidates in a single pass, and
-    // `GridMagnitudes` is the cost of that loss. A partition never takes the shortcut, so it is charged
-    // `GridKthKey` for either option.
+    // The version that is compiled for options lacks a shortcut, which selects from the candidates in a
+    // single pass. `GridMagnitudes` is the time that a call loses without the shortcut. A partition never
+    // takes the shortcut anyway, so it is charged `GridKthKey` for either option.
     let work = gather_grid::work(launch, rows, problem, limits);
     // Selection by magnitude is the only option that both the grid kernel and the network kernel support.
     let has_only_magnitude_option = problem.has_only_network_options;

@@ -78,6 +78,8 @@ fn second_sort_probability(rows: UniformRows, position_bits: u32, problem: &Prob
     const FLOATS_IN_KEY_RANGE: f64 = (1 << 24) as f64;
     match problem.key_width {
         KeyWidth::W32 if problem.has_float_keys => {
+            // Each item can collide with each key of the row. Without their low bits, 2^`position_bits`
+            // consecutive floats are equal.
             f64::from((rows.items * rows.len) << position_bits) / FLOATS_IN_KEY_RANGE
         }
         KeyWidth::W32 => 1.0,

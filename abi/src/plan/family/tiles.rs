@@ -17,15 +17,16 @@ pub struct TileSpec {
     pub keys_per_thread: u32,
     /// The number of threads that hold one tile together.
     pub threads: u32,
-    /// The tile's kernels, one for each supported key width and form.
+    /// The tile's kernels: one for each supported key width, and for some widths another that supports
+    /// options.
     kernels: &'static [TileKernel],
 }
 
-/// The kernel for one tile size, key width and form.
+/// The kernel for one tile size and key width, either with or without support for options.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct TileKernel {
     key_bits: u32,
-    /// Whether this is the form of the kernel that supports options.
+    /// Whether this kernel is compiled with support for options.
     has_options: bool,
     pub(super) name: KernelName,
     /// The number of blocks that fit in the registers of an SM.

@@ -52,7 +52,8 @@ pub(super) fn work(
     let model = match rows.items {
         129.. => Model::WarpLargeK,
         2.. if lacks_bound => Model::WarpLargeK,
-        // With at most eight keys per lane, there are too few delegates for more than 64 items.
+        // With at most eight keys per lane, there are too few delegates (the best keys of small groups of
+        // keys) to give a bound for more than 64 items.
         65.. if launch.key_capacity <= 8 * LANES => Model::WarpLargeK,
         33.. => Model::WarpMediumK,
         17.. => Model::WarpSmallK,
@@ -76,7 +77,7 @@ fn shared_bytes(problem: &Problem, tile: TileSpec) -> u32 {
     let memory = WarpMemory::new(ordered_key_bytes, tile.keys_per_thread);
     let items = problem.max_items().min(tile.capacity());
     if problem.has_options {
-        // The form with options also needs a list of the selected indices, which take 4 bytes each.
+        // The kernel with options also needs a list of the selected indices, which take 4 bytes each.
         memory.list_offset() + (4 * items).next_multiple_of(16)
     } else {
         memory.bytes(items, problem.is_sorted)

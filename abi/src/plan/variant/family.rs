@@ -128,7 +128,8 @@ impl Family {
     }
 
     /// Returns whether the family has kernels that apply options such as masks or index translation. The
-    /// network and grid kernels do not count, because they support only a few other options.
+    /// network and grid kernels do not count: they support only a few options of other kinds, such as
+    /// selection by magnitude.
     pub const fn has_options_form(self) -> bool {
         matches!(self, Self::Warp) || self.is_serving() || self.is_prefill()
     }

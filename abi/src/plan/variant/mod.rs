@@ -105,9 +105,10 @@ impl Variant {
         Self::all().take(PLAIN_VARIANT_COUNT).filter(move |variant| variant.family == family)
     }
 
-    /// Returns whether this variant may be chosen when a test forces `family`. Divided launches and late
-    /// loads are excluded. The test expects an undivided launch in the [`ServingMode`](super::ServingMode)
-    /// that it has set, and late loads would override that mode.
+    /// Returns whether this variant may be chosen when a test forces `family`. Two styles are excluded.
+    /// [`LaunchStyle::Divided`] is excluded because the test expects a block or a cluster per row.
+    /// [`LaunchStyle::LateLoads`] would override the [`ServingMode`](super::ServingMode) that the test has
+    /// set.
     pub(super) fn is_eligible_when_forcing(self, family: Family) -> bool {
         self.family == family && !matches!(self.style, LaunchStyle::Divided | LaunchStyle::LateLoads)
     }

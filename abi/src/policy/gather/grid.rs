@@ -123,12 +123,13 @@ impl GridMemory {
     }
 }
 
-/// The layout of the workspace through which the blocks of a group exchange results on the grid backend. A
-/// group of a single block needs no workspace.
+/// The layout of the workspace through which the blocks of a *group* (the blocks that work on one segment)
+/// exchange results on the grid backend. A group of a single block needs no workspace.
 ///
 /// The workspace starts with one *exchange region* per group, which must be zero when the kernel starts. An
-/// exchange region holds the state of the roll call, the barrier's arrival counter, and three *areas*, each
-/// with a few counters and a histogram. The group moves on to the next area at every barrier.
+/// exchange region holds the state of the *roll call*, in which the blocks find out how many of them are
+/// running. It also holds the barrier's arrival counter, and three *areas*, each with a few counters and a
+/// histogram. The group moves on to the next area at every barrier.
 ///
 /// After the exchange regions, each group has two candidate buffers, and switches between them at every
 /// barrier.
@@ -229,6 +230,7 @@ const fn max_keys_within_rank(rank: u32, len: u32, sampled: u32) -> u64 {
 /// never too small.
 #[inline(always)]
 const fn approx_sqrt(value: f32) -> f32 {
+    // The shift also halves the exponent's bias of 127, and the constant (127 << 22) restores it.
     f32::from_bits((value.to_bits() >> 1) + 0x1fc0_0000)
 }
 

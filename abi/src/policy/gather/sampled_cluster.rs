@@ -49,8 +49,8 @@ impl SampledClusterPolicy {
     pub const fn candidates_per_block(width: KeyWidth, k: u32, len: u32, blocks: u32) -> u32 {
         let keys_per_vector = 16 / width.bytes();
         let total = Self::EQUIVALENT_GRID_POLICY.candidate_capacity(width.bytes(), k, len);
-        // The blocks read interleaved runs of one vector per lane, so their portions are only roughly equal.
-        // The margin is an eighth of a portion, plus two runs.
+        // The blocks take turns reading *runs* of 32 vectors, one per lane, so their portions of the
+        // candidates are only roughly equal. The margin is an eighth of a portion, plus two runs.
         total.div_ceil(blocks) + total.div_ceil(blocks) / 8 + 2 * 32 * keys_per_vector
     }
 }

@@ -90,7 +90,8 @@ fn search_plan(
     }
 }
 
-/// Returns the sizes of a block's chunks and of its other shared memory.
+/// Returns the size and alignment of a chunk, and the size of the fixed region that precedes the stages in a
+/// block's shared memory.
 const fn chunk_geometry(policy: &ClusterPolicy, problem: &Problem) -> TileGeometry {
     let extra_scratch_bytes = 0;
     TileGeometry::of(policy, problem.key_width, extra_scratch_bytes)

@@ -1,4 +1,5 @@
-//! The steps of the search for a cluster radix launch.
+//! The steps of the search for a cluster radix launch, which the [parent module](super) describes. A *stage*
+//! is a buffer in shared memory for one *chunk* of keys, and a *width* is a number of blocks per cluster.
 
 use super::chunk_geometry;
 use super::work::{ReadPattern, work};
@@ -18,7 +19,7 @@ use crate::policy::{ClusterPolicy, ClusterShape, ClusterSizing, Streaming};
 pub(super) struct RadixPlanSearch<'a> {
     policy: &'a ClusterPolicy,
     problem: &'a Problem,
-    /// The sizes of a block's chunks and of its other shared memory.
+    /// The size and alignment of a chunk, and the size of the fixed region that precedes the stages.
     geometry: TileGeometry,
     /// The maximum dynamic shared memory of a block, in bytes.
     max_smem_bytes: u32,
@@ -187,6 +188,7 @@ impl<'a> RadixPlanSearch<'a> {
             && matches!(self.policy.sizing, ClusterSizing::Searched)
     }
 
+    /// Returns the value of [`RadixPlan::uses_large_k_kernel`].
     fn uses_large_k_kernel(&self, width: u32, stages: u32, reason: WidthReason) -> bool {
         self.loads_in_bulk()
             && !matches!(reason, WidthReason::SingleBlock)
@@ -225,7 +227,8 @@ impl<'a> RadixPlanSearch<'a> {
         }
         let segments = self.problem.num_segments;
         let blocks_share_sms = segments.min(clusters.into()) > (limits.sm_count / cluster_width).into();
-        // Unless streaming is required, it pays off only if blocks share an SM or every pass reads the keys.
+        // The kernel for large k and `Streaming::Always` require streaming. Otherwise it pays off only if
+        // blocks share an SM, or if every pass reads the keys.
         let is_streaming = plan.is_streaming
             && (plan.uses_large_k_kernel
                 || blocks_share_sms

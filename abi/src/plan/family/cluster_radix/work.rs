@@ -1,4 +1,7 @@
 //! The work of a cluster radix launch, which depends mostly on how often the keys are read.
+//!
+//! That in turn depends on whether the kernel can bound the k-th key with *delegates*, each of which is the
+//! best of a few keys (see [`DelegateGroups`]).
 
 use super::chunk_geometry;
 use crate::layout::TileGeometry;
@@ -59,7 +62,8 @@ impl ReadPattern {
     }
 }
 
-/// Returns the work of a cluster's leader, which also sorts the items of all blocks.
+/// Returns the work of a cluster's busiest block. This is the *leader*, which also sorts the items of all
+/// blocks.
 pub(in crate::plan::family) fn work(
     plan: &RadixPlan,
     policy: &ClusterPolicy,
@@ -73,8 +77,8 @@ pub(in crate::plan::family) fn work(
         max_chunks_per_rank(row_problem.worst_case_chunks(&geometry), width, policy.min_chunks_per_block);
     let keys = (u64::from(chunks) * geometry.chunk_keys()).min(rows.len.into()) as f64;
     let resident_keys = keys.min((u64::from(plan.stages) * geometry.chunk_keys()) as f64);
-    // `rereads` is 1 for the pattern that reads the keys once more than the other pattern of the same model.
-    // All other repeated reads are included in the model's coefficients.
+    // `Radix` and `RadixEveryPass` each cover several patterns. A model's coefficients include the reads of
+    // its cheapest pattern, and `rereads` counts the additional reads of the other patterns.
     let (model, rereads) = match ReadPattern::for_launch(policy, &row_problem, &geometry, width, plan.stages)
     {
         _ if plan.uses_large_k_kernel => (Model::RadixLargeK, 0.0),
@@ -94,8 +98,8 @@ pub(in crate::plan::family) fn work(
         sorted_items: problem.max_sorted_items().min(rows.items).into(),
         ..BlockWork::default()
     };
-    // The kernels may use so many registers that only `min_blocks_per_sm` blocks fit, so it is also the
-    // maximum.
+    // `min_blocks_per_sm` is the kernels' launch bound. The compiler may use all registers that it allows, so
+    // the model assumes that no more blocks fit.
     let blocks_per_sm = limits.resident_blocks(policy.min_blocks_per_sm, plan.shape.dynamic_smem_bytes);
     LaunchWork::new(
         model,
@@ -130,7 +134,8 @@ pub(in crate::plan::family) fn cost_bound(
         // As in `work`, no more blocks are assumed to fit than the kernels are compiled for.
         max_blocks_per_sm: policy.min_blocks_per_sm,
         min_row_peers: cluster_width - 1,
-        // The unaligned keys at both ends of a segment belong to no chunk.
+        // The unaligned keys at both ends of a segment belong to no chunk. Each end is shorter than
+        // `load_align_bytes` bytes, and so has fewer keys than that.
         min_keys: rows.len.saturating_sub(2 * policy.load_align_bytes) / cluster_width,
         min_items: rows.items / cluster_width,
         max_bytes_in_flight_per_thread: VECTOR_BYTES,

@@ -31,10 +31,12 @@ const MIN_STREAMING_WARPS_PER_SM: u32 = 24;
 /// For sorted output, the fast path also stores the keys of the selected items. If that leaves space for
 /// fewer streaming warps than this, the launch uses the general path instead.
 const MIN_STREAMING_WARPS_IF_SORTED: u32 = 4;
-/// A block of a split row must read its keys again if its candidates do not fit in its part of the slab. In
-/// the worst case, all candidates of the row are adjacent and belong to one block. Each block's part of the
-/// slab is sized for that case, up to this many candidates.
+/// The limit on the candidates for which each block of a split row gets space in the row's *slab*, the region
+/// of the workspace that receives them. A block must read its keys again if its candidates do not fit. In the
+/// worst case, all candidates of the row are adjacent and belong to one block. Each block's space is sized
+/// for that case, up to this limit.
 const MAX_ADJACENT_CANDIDATES: u32 = 2048;
+/// The size of a slot, which holds either one candidate with its index, or two resident keys.
 const SLOT_BYTES: u32 = 8;
 /// The number of slots that the ring of one streaming warp takes up.
 const SLOTS_PER_RING: u32 = ServingPlan::RING_BYTES / SLOT_BYTES;
@@ -62,7 +64,8 @@ pub(super) struct ServingLayout {
     pub(super) plan: ServingPlan,
 }
 
-/// How a block uses its shared memory. The fields are copied to those of the same name in [`ServingPlan`].
+/// How a block uses its shared memory. Each field is copied to the field of the same name in [`ServingPlan`],
+/// which documents it.
 pub(super) struct SlotAllocation {
     buckets: u32,
     pub(super) slot_capacity: u32,
@@ -109,7 +112,7 @@ impl ServingLayoutPlanner<'_> {
         if memory.bytes > limits.smem_per_block_optin_bytes {
             return None;
         }
-        // A slot holds two resident keys. `PADDING_WORDS` counts 4-byte words, which are half a slot each.
+        // A slot has two 4-byte words, and each word holds one resident key or padding.
         let max_resident_keys =
             self.max_resident_keys().min(2 * slot_capacity - ServingMemory::PADDING_WORDS);
         // A key that has to store its index takes a whole slot, like a candidate.
@@ -184,6 +187,8 @@ impl ServingLayoutPlanner<'_> {
         if !self.are_indices_implicit() || self.is_divided || self.keys_per_block() > max_keys {
             return None;
         }
+        // Aim for one bucket per four keys, but at most eight buckets per thread. `ServingPlan::buckets` must
+        // be between 1,024 and 4,096.
         let max_buckets = (8 * self.threads).min(4096);
         let buckets = (self.problem.typical_len() / 4).next_power_of_two().clamp(1024, max_buckets);
         let min_slots = slots_for_resident_keys(self.keys_per_block());
@@ -200,6 +205,7 @@ impl ServingLayoutPlanner<'_> {
     /// `max_blocks_per_sm`, such that each block has space for its candidates and for enough streaming warps.
     fn allocate_for_streaming(&self, max_blocks_per_sm: u32) -> SlotAllocation {
         let len = self.problem.max_len();
+        // Only contiguous keys are read through rings, and a warp is useful only if there is a chunk for it.
         let max_warps = match self.problem.load_method {
             LoadMethod::Bulk => (self.threads / 32).min(len.div_ceil(self.keys_per_chunk())),
             LoadMethod::Strided => 0,
@@ -218,7 +224,8 @@ impl ServingLayoutPlanner<'_> {
             }
         }
         let streaming_warps = streaming_warps_for(available_slots);
-        // The block asks for space for this many candidates, as far as shared memory allows.
+        // If shared memory allows, the block gets more than `min_slots`: space for six candidates per item,
+        // plus 4,096. More space permits a sparser key sample.
         let useful_candidates = (4096 + 6 * self.problem.max_items()).min(len);
         let useful_slots =
             (useful_candidates + streaming_warps * SLOTS_PER_RING).max(self.slots_for_single_block_row());
@@ -252,7 +259,7 @@ impl ServingLayoutPlanner<'_> {
     fn start_mode(&self, shape: LaunchShape, max_single_block_len: u32) -> StartMode {
         // On the fast path, if a row fits in one block's registers, the other blocks of the cluster exit
         // immediately. If the fast path then gives up, the general path must handle the row with that one
-        // block.
+        // block. The fast path is therefore allowed only if the general path can do so for all such rows.
         let other_blocks_may_exit = self.cluster_width == 1
             || max_single_block_len >= self.keys_in_registers().min(self.problem.max_len());
         if !self.tries_fast_path() || !other_blocks_may_exit {
@@ -297,8 +304,8 @@ impl ServingLayoutPlanner<'_> {
         }
     }
 
-    /// Returns the number of slots needed to keep the longest row resident, or as many keys as a block should
-    /// keep resident if that is fewer.
+    /// Returns the number of slots with which one block keeps the longest row resident. If that row is longer
+    /// than [`max_resident_keys`](Self::max_resident_keys), the result is for that many keys.
     fn slots_for_single_block_row(&self) -> u32 {
         slots_for_resident_keys(self.problem.max_len().min(self.max_resident_keys()))
     }
@@ -309,8 +316,8 @@ impl ServingLayoutPlanner<'_> {
     }
 
     /// Returns whether a resident key's position implies its index, so that no index needs to be stored. This
-    /// requires contiguous keys, of which no option excludes any. The fast path is an exception: it excludes
-    /// only keys of −∞, and stores them like any other key.
+    /// requires contiguous keys, of which no option excludes any. A call on the fast path is an exception,
+    /// because the only keys that it can exclude are −∞, and these are stored like any other key.
     fn are_indices_implicit(&self) -> bool {
         self.problem.load_method == LoadMethod::Bulk
             && (!self.problem.excludes_keys || self.tries_fast_path())

@@ -73,7 +73,8 @@ pub(super) fn launch(
     if is_divided {
         // Each split row needs one slab and at least two blocks.
         let slabs = problem.num_segments.min((shape.blocks / 2).into());
-        // Each part adds to its row's slab. There are at most as many parts as blocks.
+        // A slab has `slab_capacity` entries, plus `slab_capacity_per_part` for each part of its row. There
+        // are at most as many parts as blocks.
         let max_parts_per_row = problem.max_len() / (ServingPlan::MIN_KEYS_PER_THREAD * shape.threads);
         let max_parts =
             problem.num_segments * u64::from(max_parts_per_row.min(ServingPlan::MAX_PARTS_PER_ROW));
@@ -123,8 +124,9 @@ fn can_divide(shape: LaunchShape, plan: &ServingPlan, problem: &Problem) -> bool
     let max_listed_rows = u64::from(shape.blocks) * u64::from(ServingMemory::MAX_ROWS_PER_BLOCK - 1);
     let has_few_enough_rows = rows <= MAX_DIVIDED_ROWS.min(max_listed_rows)
         && rows * u64::from(problem.max_len()) < DIVIDED_KEYS_LIMIT;
-    // While a block assigns the rows, it keeps each row's start and length in a slot. A block that finds a
-    // NaN or too many candidates selects from its own part, for which it needs slots for more than k items.
+    // While a block assigns the rows, it keeps each row's start and length in a slot. If a block of a split
+    // row finds a NaN or too many candidates, it falls back to selecting from its part of the row alone,
+    // which takes more than k slots.
     let has_enough_slots = rows <= plan.slot_capacity.into() && problem.max_items() < plan.slot_capacity;
     let may_split_a_row = problem.max_len() > plan.max_single_block_len && shape.blocks > 1;
     has_few_enough_rows && has_enough_slots && may_split_a_row
@@ -146,6 +148,7 @@ pub(in crate::plan) fn split_off_short_rows(
     plan.min_len = ServingPlan::MAX_WARP_ROW_LEN + 1;
     if plan.assignment == RowAssignment::ByBlockIndex {
         // Few rows remain for this launch, so each block inspects several rows, and handles the long ones.
+        // The grid shrinks to about four blocks per SM, as far as a block's list of rows allows.
         let rows = launch.shape.blocks;
         let rows_per_scan =
             (rows / (4 * planner.limits.sm_count)).clamp(1, ServingMemory::MAX_ROWS_PER_BLOCK);

@@ -48,14 +48,16 @@ impl ServingLayoutPlanner<'_> {
             if let (Some(single_block), Some(multi_block)) = (single_block, multi_block) {
                 return SamplePlans { single_block, multi_block };
             }
+            // Try a slightly denser sample.
             step -= step / 8;
         }
     }
 
     /// Returns the step at which the search for a sample starts. A sparser sample would not be worthwhile.
     fn max_useful_step(&self) -> u32 {
-        // A partial round takes as long as a full one, so the sample should fill at least one round. Up to
-        // `ROUNDS_IN_FLIGHT` rounds take little more time than one, so that is the most that it should fill.
+        // In one *round*, each thread loads `SAMPLED_KEYS_PER_ROUND` keys. A partial round takes as long as a
+        // full one, so the sample should fill at least one round. It should fill at most `ROUNDS_IN_FLIGHT`
+        // rounds, which together take little more time than one.
         let one_round_step = self.problem.typical_len().div_ceil(SAMPLED_KEYS_PER_ROUND * self.threads);
         let all_in_flight_step = one_round_step / ROUNDS_IN_FLIGHT;
         // The last block of a split row processes all candidates alone, so a tighter bound pays off there.
@@ -92,8 +94,8 @@ impl ServingLayoutPlanner<'_> {
         (expected + random_margin.max(tie_margin)).min(self.problem.max_len())
     }
 
-    /// Returns the number of slots that each of `blocks` blocks needs if their row has `total` candidates.
-    /// It includes a margin, because the candidates are not spread evenly.
+    /// Returns the number of slots that each of `blocks` blocks needs if their row has `total` candidates. It
+    /// includes a margin of a third plus one chunk, because the candidates are not spread evenly.
     pub(super) fn candidates_per_block(&self, total: u32, blocks: u32) -> u32 {
         if blocks == 1 { total } else { total * 4 / 3 / blocks + self.keys_per_chunk() }
     }
@@ -103,5 +105,6 @@ impl ServingLayoutPlanner<'_> {
 /// keys in the sample has a Poisson distribution with a mean of `k / step`. The rank exceeds that mean by
 /// four standard deviations, plus 4.
 fn safe_rank(k: u32, step: u32) -> u32 {
+    // The standard deviation is √(k / step), which equals √(k × step) / step.
     (k + 4 * (k * step).isqrt()) / step + 4
 }

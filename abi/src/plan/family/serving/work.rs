@@ -1,4 +1,5 @@
-//! The quantities that the time of a serving kernel's launch depends on.
+//! The quantities that the time of a serving kernel's launch depends on. The [parent module](super) defines
+//! *divided*, *split*, *part*, *resident* and *stream*.
 
 use super::layout::MAX_RESIDENT_KEYS_PER_THREAD;
 use super::{is_warp_launch_worthwhile, resident_blocks};
