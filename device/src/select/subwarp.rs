@@ -58,7 +58,8 @@ pub unsafe fn run<K: Key<Ordered = u32>, const ITEMS: usize, const LANES: u32>(p
     let key_order = KeyOrder::from_params(params);
     // SAFETY: no lane has exited, and the warp has reconverged after the branches above.
     let tile = unsafe { SubwarpTile::<K, ITEMS, LANES>::load_segment(segment.keys(), key_order) };
-    // SAFETY: `k` is at most the segment's length, and the caller guarantees that it is at most `MAX_K`.
+    // SAFETY: all lanes are here. `k` is at most the segment's length, and the caller guarantees that it is
+    // at most `MAX_K`.
     unsafe {
         tile.store_best_indices(k, TiePreference::from_flags(params.flags, segment.len()), selected_indices)
     };
@@ -86,6 +87,7 @@ impl<K: Key, const ITEMS: usize, const LANES: u32> SubwarpTile<K, ITEMS, LANES> 
     /// Returns the index in the segment of item `item` of lane `lane`.
     #[inline(always)]
     fn key_index(lane: u32, item: u32) -> u32 {
+        // For each whole vector before `item`, the last term skips one vector of each of the other lanes.
         lane * Self::KEYS_PER_VECTOR + item + (item & !(Self::KEYS_PER_VECTOR - 1)) * (LANES - 1)
     }
 
@@ -137,7 +139,8 @@ impl<K: Key, const ITEMS: usize, const LANES: u32> SubwarpTile<K, ITEMS, LANES> 
     /// # Safety
     ///
     /// All 32 lanes must call this function together. The lanes of one subwarp must pass the same `k`, which
-    /// must exceed neither [`MAX_K`] nor the length of their segment.
+    /// must exceed neither [`MAX_K`] nor the length of their segment. They must also pass the same `list`,
+    /// with space for `k` indices.
     #[inline(always)]
     unsafe fn store_best_indices(&self, k: u32, preference: TiePreference, list: Shared<u32>) {
         let kth_key = subwarp::kth_smallest::<_, ITEMS, LANES>(&self.ordered_keys, k);
@@ -154,8 +157,8 @@ impl<K: Key, const ITEMS: usize, const LANES: u32> SubwarpTile<K, ITEMS, LANES> 
             selected_mask ^= tie_mask;
             // SAFETY: the branch is uniform across the warp.
             (offset, total) = unsafe { subwarp::exclusive_sum::<LANES>(selected_mask.count_ones()) };
-            // SAFETY: at most k keys are better than the k-th key, and together with the ties there are at
-            // least k.
+            // SAFETY: the branch is uniform across the warp. At most k keys are better than the k-th key, and
+            // together with the ties there are at least k.
             unsafe { Self::store_tie_indices(tie_mask, preference, list.slice(total, k - total)) };
         }
         while selected_mask != 0 {
@@ -202,7 +205,9 @@ impl<K: Key, const ITEMS: usize, const LANES: u32> SubwarpTile<K, ITEMS, LANES> 
 ///
 /// # Safety
 ///
-/// All 32 lanes must call this function together, after a barrier that follows the last store to `list`.
+/// All 32 lanes must call this function together, after a barrier that follows the last store to `list`. The
+/// first `k` entries of `list` must be indices in `segment`, and `sort_items` must have space for [`MAX_K`]
+/// items.
 #[inline(always)]
 unsafe fn write<K: Key, const LANES: u32>(
     segment: &Segment<'_, K>,
@@ -212,7 +217,8 @@ unsafe fn write<K: Key, const LANES: u32>(
     sort_items: SharedItems<K::Ordered>,
 ) {
     let slot_of = |i: usize| i as u32 * LANES + subwarp::lane::<LANES>();
-    // The slots from `k` onwards hold padding, which sorts last.
+    // Each item is an `(index, key)` pair. The slots from `k` onwards hold padding, which sorts last, because
+    // it has the worst key and an index larger than any real one.
     let mut items = [(u32::from(u16::MAX), key_order.worst_key()); MAX_K as usize];
     let items = &mut items[..(MAX_K / LANES) as usize];
     for (i, (index, key)) in items.iter_mut().enumerate() {

@@ -1,24 +1,27 @@
-//! An ordered key and its position, packed into as few registers as the key's width allows.
+//! The items of the column kernel. An item is an ordered key and its *position*, packed into as few registers
+//! as the key's width allows. The position is the key's rank in tie-break order, so the smaller position wins
+//! a tie.
 
 use crate::arch::shared::Shared;
 use crate::primitives::ordered_key::{Key, OrderedKey};
 use cluster_topk_abi::params::{AffineMap, ColumnOrder, ColumnParams};
 use core::hint::select_unpredictable;
 
-/// The distance between the words of one item in shared memory. Each thread has a column of words, so the
-/// accesses of a warp have no bank conflicts.
+/// The distance between the words of one item in shared memory. The threads' words are interleaved, so
+/// adjacent lanes access adjacent words, without bank conflicts.
 const WORD_STRIDE: u32 = ColumnParams::THREADS;
 
 /// An item that is ordered by its ordered key, and then by its position. The best item is the smallest.
 pub trait ColumnItem: Copy {
-    /// Marks an empty slot. It is worse than every item, because no item has its position.
+    /// Marks an empty slot. It is worse than every real item, because it has the worst ordered key and a
+    /// larger position than any key.
     const NONE: Self;
     /// The best possible item.
     const BEST: Self;
     /// The size of an item in 32-bit words.
     const WORDS: u32;
 
-    /// Returns the position.
+    /// Returns the key's rank in tie-break order, among the keys that the block reads from the segment.
     fn position(self) -> u32;
     /// Returns the same key with another position.
     fn with_position(self, position: u32) -> Self;
@@ -37,10 +40,12 @@ pub trait ColumnKey: Key {
     /// The representation of an item.
     type Item: ColumnItem;
 
-    /// Returns the item of this key.
+    /// Converts this key to an ordered key, and packs that with `position`.
     fn to_item(self, order: &ColumnOrder, position: u32) -> Self::Item;
-    /// Returns the key of an item, which saves an uncoalesced load. Returns `None` if two keys have the item's
-    /// ordered key, as the two zeros do, or the two keys with one magnitude.
+    /// Converts an item back to its key, which saves reloading the key with an uncoalesced load.
+    ///
+    /// Returns `None` if two keys map to the item's ordered key. That is the case for +0 and −0, and for `x`
+    /// and `-x` if the call selects by magnitude.
     fn from_item(item: Self::Item, order: &ColumnOrder) -> Option<Self>;
 }
 
@@ -51,7 +56,9 @@ macro_rules! impl_column_key {
 
             #[inline(always)]
             fn to_item(self, order: &ColumnOrder, position: u32) -> $item {
-                // Sign extension only changes bits that the factor shifts out, and is part of the load.
+                // The ordered key is `key * factor + addend`, with one such map for each sign. The factor
+                // also moves a narrow key to the highest bits, which shifts out the bits that the sign
+                // extension has set. That extension is free, because the load does it.
                 let key = self as $signed as $ordered;
                 let apply = |map: AffineMap| key.wrapping_mul(map.factor as $ordered).wrapping_add(map.addend as $ordered);
                 let ordered = select_unpredictable((self as $signed) < 0, apply(order.negative), apply(order.non_negative));
@@ -65,6 +72,8 @@ macro_rules! impl_column_key {
                     let key = (aligned >> (<$ordered>::BITS - <$key>::BITS)) as $signed;
                     if map.factor.cast_signed() < 0 { key.wrapping_neg() } else { key }
                 };
+                // Invert both maps. A result is a real key if it has the sign that its map is for. So if both
+                // results have the same sign, exactly one of them is real.
                 let (non_negative, negative) = (invert(order.non_negative), invert(order.negative));
                 ((non_negative < 0) == (negative < 0)).then_some(if negative < 0 { negative } else { non_negative } as $key)
             }
@@ -78,15 +87,15 @@ impl_column_key! {
     u64, i64, u64 => WideItem<u64>;
 }
 
-/// An ordered key in the high half of a word, and a position in the low half. A comparator takes two instructions
-/// instead of six.
+/// The item of an 8-bit or 16-bit key: the ordered key in the high half of a word, and the position in the
+/// low half. Sorting a pair takes two instructions, instead of six with the position in a separate register.
 #[derive(Clone, Copy, Debug)]
 pub struct NarrowItem(u32);
 
 impl NarrowItem {
     const POSITION_MASK: u32 = 0xffff;
 
-    /// Packs an item. The low half of `ordered` is zero.
+    /// Packs an item. The low half of `ordered` must be zero, and `position` must fit in that half.
     #[inline(always)]
     fn new(ordered: u32, position: u32) -> Self {
         Self(ordered.wrapping_add(position))
@@ -184,7 +193,8 @@ impl<W: OrderedKey> ColumnItem for WideItem<W> {
 
     #[inline(always)]
     fn sorted_pair(self, other: Self) -> (Self, Self) {
-        // As a number of up to 96 bits, an item is compared by a chain of instructions with a carry.
+        // Compare the items as numbers of up to 96 bits, with the position in the lowest 32. That compiles to
+        // a chain of comparisons with a carry.
         let low_bits = |item: Self| item.ordered.widen() << 32 | u64::from(item.position);
         let high_bits = |item: Self| (item.ordered.widen() >> 32) as u32;
         let is_better = (high_bits(self) < high_bits(other))

@@ -15,7 +15,8 @@ impl<T: ColumnItem, const N: usize> SortedList<T, N> {
     /// Adds a batch of items in any order.
     #[inline(always)]
     pub(super) fn add_batch(&mut self, mut batch: [T; BATCH]) {
-        // Longer runs would only order items that the merge then discards.
+        // Sort the batch in *runs* of adjacent items, and merge each run into the list. A run need not be
+        // longer than the list, because the merge would discard its other items.
         let run_len = N.min(BATCH);
         sort_runs(&mut batch, run_len);
         for run in 0..BATCH / run_len {
@@ -23,14 +24,17 @@ impl<T: ColumnItem, const N: usize> SortedList<T, N> {
         }
     }
 
-    /// Keeps the best items of both lists.
+    /// Merges `other` into this list, keeping the `N` best items of both.
     #[inline(always)]
     pub(super) fn merge(&mut self, other: Self) {
         self.merge_run(N, |i| other.0[i]);
     }
 
-    /// Merges a sorted run of up to `N` items. Comparing the list with the reversed run leaves the `N` best items
-    /// as a bitonic sequence, which a bitonic merge then sorts.
+    /// Merges the sorted items `run(0)` to `run(len - 1)` into the list. `len` is at most `N`.
+    ///
+    /// The list's worst item is compared with the run's best, its second worst with the run's second best,
+    /// and so on. The better item of each pair stays. That leaves the `N` best items as a bitonic sequence,
+    /// which a bitonic merge then sorts.
     #[inline(always)]
     fn merge_run(&mut self, len: usize, run: impl Fn(usize) -> T) {
         for i in 0..len {
@@ -46,7 +50,8 @@ impl<T: ColumnItem, const N: usize> SortedList<T, N> {
         }
     }
 
-    /// Keeps only the first `count` items, replaces each by its `new_item`, and sorts the list again.
+    /// Keeps only the first `count` items, replaces each `item` with `new_item(item)`, and sorts the list
+    /// again. Empty slots stay empty.
     #[inline(always)]
     pub(super) fn reorder(&mut self, count: u32, new_item: impl Fn(T) -> T) {
         self.0 = from_fn(|slot| {
@@ -57,16 +62,20 @@ impl<T: ColumnItem, const N: usize> SortedList<T, N> {
     }
 }
 
-/// Sorts each run of `run_len` items with Batcher's odd-even merge sort. All indices become constants when the
-/// loops are unrolled, so the items stay in registers.
+/// Sorts each run of `run_len` adjacent items with Batcher's odd-even merge sort. `run_len` is a power of
+/// two. All indices become constants when the loops are unrolled, so the items stay in registers.
 #[inline(always)]
 fn sort_runs<T: ColumnItem, const LEN: usize>(items: &mut [T; LEN], run_len: usize) {
+    // Each level merges pairs of sorted runs of `sorted_len` items. Its steps compare items that are
+    // `distance` apart, and halve that distance.
     for level in 0..LEN.ilog2() {
         let sorted_len = 1 << level;
         for step in 0..LEN.ilog2() {
             let distance = sorted_len >> step;
             for low in 0..LEN {
                 let is_in_one_merge = low / (2 * sorted_len) == (low + distance) / (2 * sorted_len);
+                // Cut the items into sections of length `distance`. The first step compares each even section
+                // with the next one, and later steps compare each odd section with the next one.
                 let is_comparator = is_in_one_merge && (low & distance == 0) == (step == 0);
                 if sorted_len < run_len && distance > 0 && is_comparator {
                     compare_and_swap(items, low, low + distance);
@@ -92,10 +101,12 @@ impl<T: ColumnItem, const N: usize> SharedLists<T, N> {
     /// The number of words that one slot of all lists takes.
     const WORDS_PER_SLOT: u32 = T::WORDS * ColumnParams::THREADS;
 
+    /// Lays out the lists at the start of the block's shared memory.
+    ///
     /// # Safety
     ///
-    /// The block has [`ColumnParams::shared_bytes`] of shared memory, and uses it for nothing else. A barrier
-    /// separates the store of a list from its loads by other threads.
+    /// The block must have [`ColumnParams::shared_bytes`] of shared memory, and use it for nothing else. A
+    /// barrier must separate the store of a list from its loads by other threads.
     #[inline(always)]
     pub(super) unsafe fn new() -> Self {
         Self { words: Shared::carve(0, N as u32 * Self::WORDS_PER_SLOT), marker: core::marker::PhantomData }

@@ -1,17 +1,27 @@
 //! Selects up to 16 items from each of many strided or short segments, reading every key once.
 //!
 //! When a call selects along a middle dimension, the keys of one segment are far apart, but the keys of
-//! neighbouring segments are adjacent. So each thread walks down one segment, and the loads of a warp coalesce
-//! across segments. Short rows are the special case of an array with a single column.
+//! neighbouring segments are adjacent. So each thread walks down one segment, and the loads of a warp
+//! coalesce across segments. Short rows are the special case of an array with a single column.
 //!
 //! 1. Each thread loads a batch of keys, sorts it, and merges it into a sorted list in its registers. Sorting
 //!    networks do both, so the time does not depend on the keys.
 //! 2. If several threads share a segment, they merge their lists pairwise through shared memory.
 //! 3. The final list goes to shared memory, from where the segment's threads write the items.
 //!
-//! If there are too few segments to fill the GPU, each is split into *parts* for different blocks. The blocks
-//! write their items to the workspace in index order, and a second launch selects from those. The order of the
-//! slots in the workspace is then the order of the indices, so the second launch breaks ties like the first.
+//! If there are too few segments to fill the GPU, each is split into *parts* for different blocks, and the
+//! kernel is launched twice. In the first launch, each block writes the items of its part to the workspace,
+//! in index order. The second launch selects from the workspace. An item that is stored earlier has a smaller
+//! index, so both launches break ties the same way.
+//!
+//! | term | meaning |
+//! | --- | --- |
+//! | part | the range of a segment that one block reads |
+//! | slice | one of the threads of a block that share a segment; see [`ColumnBlock`] |
+//! | position | a key's distance from the end of its part that the tie-break prefers |
+//! | item | an ordered key together with its position |
+//! | slot | the space for one item in a list, in the workspace or in the output |
+//! | absent key | a key that a mask excludes |
 
 mod item;
 mod list;
@@ -28,16 +38,19 @@ use list::{SharedLists, SortedList};
 use reader::ColumnReader;
 use role::ThreadRole;
 
-/// Runs one pass with lists of `N` items, where `N` is a power of two.
+/// The body of the kernel, in which each thread keeps a list of its `N` best items. `N` is a power of two.
 ///
-/// Each step reads the parameters and derives the thread's role anew. Values that stayed live across the loop over
-/// the keys would take registers from the list.
+/// Each step reads the parameters and derives the thread's role anew. Values that stayed live across the loop
+/// over the keys would take registers from the list.
 ///
 /// # Safety
 ///
-/// The parameters describe live device memory, and no segment yields more than `N` items. The launch has
-/// [`ColumnParams::blocks_per_part`] blocks for each part, with [`ColumnParams::THREADS`] threads and
-/// [`ColumnParams::shared_bytes`] of shared memory. The keys of a segment are less than 2^31 bytes apart.
+/// * The parameters must describe live device memory, and no segment may select more than `N` items.
+/// * The launch must have [`ColumnParams::blocks_per_part`] blocks for each part, with
+///   [`ColumnParams::THREADS`] threads and [`ColumnParams::shared_bytes`] of shared memory.
+/// * Consecutive keys of a segment must be less than 2^31 bytes apart.
+/// * With 8-bit or 16-bit keys, a block must read at most [`ColumnParams::MAX_NARROW_KEYS`] keys per segment.
+/// * A launch that selects from the workspace must follow the launch that has filled it.
 #[inline(always)]
 pub unsafe fn run<K: ColumnKey, const N: usize>(parameter: Parameter<ColumnParams>) {
     let mut list = SortedList::<K::Item, N>::EMPTY;
@@ -49,13 +62,14 @@ pub unsafe fn run<K: ColumnKey, const N: usize>(parameter: Parameter<ColumnParam
     output::write::<K, N>(&parameter.get(), role, list, shared);
 }
 
-/// Merges the lists of all slices of each segment into the list of slice 0. In each round, the upper half of the
-/// remaining slices passes its lists to the lower half.
+/// Merges the lists of all slices of each segment into the list of slice 0. In each round, the upper half of
+/// the remaining slices passes its lists to the lower half.
+///
+/// The space of slice 0 in `shared` is not used, so slice 0 may store its list afterwards without a barrier.
 ///
 /// # Safety
 ///
-/// All threads of the block call it together. Nothing else uses `shared` yet. Afterwards, a thread of slice 0 may
-/// store its own list without a barrier, because no other thread has used that space.
+/// All threads of the block must call this together, and no thread may have used `shared` yet.
 #[inline(always)]
 unsafe fn merge_slices<T: ColumnItem, const N: usize>(
     list: &mut SortedList<T, N>,
@@ -71,6 +85,7 @@ unsafe fn merge_slices<T: ColumnItem, const N: usize>(
         }
         block::sync();
         if role.is_active & (role.slice + half < remaining) {
+            // The threads of consecutive slices of a segment are `block.width` apart.
             list.merge(shared.load(thread::index() + half * block.width.get()));
         }
         remaining = half;

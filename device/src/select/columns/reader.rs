@@ -13,14 +13,17 @@ use core::marker::PhantomData;
 /// The number of keys that a thread loads at a time.
 pub(super) const BATCH: usize = ColumnParams::KEYS_PER_BATCH as usize;
 
-/// The keys of one thread, and their mask.
+/// Reads the keys of one thread, and the mask that says which of them may be selected.
 pub(super) struct ColumnReader<K> {
     parameter: Parameter<ColumnParams>,
     walk: Walk,
-    /// The position of the thread's first key.
+    /// The thread's index among the `slices` threads that share the segment. It reads the positions `slice`,
+    /// `slice + slices`, and so on.
     slice: u32,
+    /// The keys, indexed by their position in `walk`.
     keys: StridedArray<K>,
-    /// The device address of the segment's bitmask, or of its boolean at position 0. It is 0 without a mask.
+    /// The device address of the mask, or 0 if there is none. For a mask of one-byte booleans, it is the
+    /// address of the boolean for position 0. For a bitmask, it is the start of the segment's row of bits.
     mask_address: u64,
 }
 
@@ -34,6 +37,8 @@ impl<K: ColumnKey> ColumnReader<K> {
         let role = ThreadRole::new(params);
         let segment = role.segment::<K>(params);
         let walk = role.walk(params, segment.len());
+        // The address of the segment's first key, and the distance between its keys in elements. The second
+        // launch reads the workspace, in which the segments are interleaved.
         let (start, stride) = if params.pass == ColumnPass::Merge {
             (params.partial_keys + segment.id * u64::from(K::BYTES), params.call.num_segments)
         } else {
@@ -54,12 +59,14 @@ impl<K: ColumnKey> ColumnReader<K> {
         Self { parameter, walk, slice: role.slice, keys, mask_address }
     }
 
-    /// Calls `consume` with each batch of the thread's items. An absent key gives [`ColumnItem::NONE`].
+    /// Calls `consume` with each batch of the thread's items. A masked key, or a position past the end, gives
+    /// [`ColumnItem::NONE`].
     #[inline(always)]
     pub(super) fn for_each_batch(&self, mut consume: impl FnMut([K::Item; BATCH])) {
         let ColumnParams { order, block, .. } = self.parameter.get();
         let (slices, len) = (block.slices.get(), self.walk.len);
         let mut first = self.slice;
+        // Without a mask, full batches need no checks. The second loop handles all other batches.
         if self.mask_address == 0 {
             while first + (BATCH as u32 - 1) * slices < len {
                 let positions: [u32; BATCH] = from_fn(|i| first + i as u32 * slices);
@@ -84,20 +91,23 @@ impl<K: ColumnKey> ColumnReader<K> {
         }
     }
 
-    /// Returns a bit for each key of a batch, which is set if the mask allows the key.
+    /// Returns a bit for each key of a batch, which is set if the mask allows the key. `position(i)` is the
+    /// position of the batch's key `i`, and must be within the walk.
     #[inline(always)]
     fn load_mask(&self, position: impl Fn(usize) -> u32) -> u32 {
         let to_bits =
             |is_allowed: [bool; BATCH]| (0..BATCH).fold(0, |bits, i| bits | u32::from(is_allowed[i]) << i);
         let booleans = self.parameter.get().booleans;
         if booleans.address != 0 {
-            // SAFETY: the host has checked that the mask has a byte for every key.
+            // SAFETY: the host has checked that the call's mask has a byte for every key. In the second
+            // launch, the mask is the highest byte of each index in the workspace.
             let bytes = unsafe {
                 StridedArray::<u8>::new(self.mask_address, booleans.stride as i32 * self.walk.direction)
             };
             to_bits(from_fn(|i| bytes.load(position(i)) != 0))
         } else if self.mask_address != 0 {
-            // SAFETY: the walk ends where the segment's row of the bitmask does.
+            // SAFETY: `ThreadRole::segment` has shortened the segment to the keys that its row of the bitmask
+            // covers.
             let words = unsafe { StridedArray::<u32>::new(self.mask_address, 4) };
             let index = |i: usize| self.walk.index(position(i));
             to_bits(from_fn(|i| words.load(index(i) / 32) >> (index(i) % 32) & 1 != 0))
@@ -118,13 +128,14 @@ struct StridedArray<T> {
 impl<T: Scalar> StridedArray<T> {
     /// # Safety
     ///
-    /// Every element that is loaded is in live device memory, and has an index below 2^31.
+    /// Every element that is loaded must be in live device memory, and have an index below 2^31.
     #[inline(always)]
     unsafe fn new(address: u64, stride_bytes: i32) -> Self {
         Self { address, stride_bytes, marker: PhantomData }
     }
 
-    /// Loads through the L1 cache, because another load of this thread or its neighbours often needs the same sector.
+    /// Loads through the L1 cache, because another load of this thread or its neighbours often needs the same
+    /// sector.
     #[inline(always)]
     fn load(self, index: u32) -> T {
         let offset = i64::from(index as i32) * i64::from(self.stride_bytes);

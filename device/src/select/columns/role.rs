@@ -1,4 +1,4 @@
-//! Which keys a thread works on.
+//! Derives from a thread's index which segment it works on, and which of that segment's keys its block reads.
 
 use crate::arch::{opaque, thread};
 use crate::primitives::options::SegmentMask;
@@ -7,12 +7,12 @@ use crate::primitives::rematerialize;
 use crate::primitives::segment::Segment;
 use cluster_topk_abi::params::{ColumnBlock, ColumnParams, ColumnPass, Flags};
 
-/// A thread's segment, and its place among the threads that share it.
+/// A thread's segment, and its index among the threads that share that segment.
 #[derive(Clone, Copy)]
 pub(super) struct ThreadRole {
-    /// Always a valid segment, even for an inactive thread.
+    /// The index of the segment. It is 0 for an inactive thread, so it is always valid.
     pub(super) segment: u32,
-    /// The part of the segment that the thread's block works on.
+    /// Which *part* of the segment the thread's block works on. A part is a range of `keys_per_block` keys.
     pub(super) part: u32,
     /// The thread's index among the threads of its block that share the segment.
     pub(super) slice: u32,
@@ -24,8 +24,9 @@ impl ThreadRole {
     #[inline(always)]
     pub(super) fn new(params: &ColumnParams) -> Self {
         let ColumnBlock { strips, slices, width } = params.block;
-        let (line, column) = width.div_rem(rematerialize::thread_index());
-        let (strip, slice) = slices.div_rem(line);
+        // The block's threads form an array of shape `[strips, slices, width]`; see `ColumnBlock`.
+        let (strip_and_slice, column) = width.div_rem(rematerialize::thread_index());
+        let (strip, slice) = slices.div_rem(strip_and_slice);
         // Consecutive blocks take consecutive segments of one part, whose keys are close together.
         let (part, block_in_part) = params.blocks_per_part.div_rem(opaque(thread::block_index()));
         let segment = (block_in_part * strips + strip) * width.get() + column;
@@ -33,11 +34,12 @@ impl ThreadRole {
         Self { segment: if is_active { segment } else { 0 }, part, slice, is_active }
     }
 
-    /// Returns the thread's segment with its bitmask. It ends where the bitmask does, since later keys are absent.
+    /// Returns the thread's segment with its bitmask, if it has one. A segment that is longer than its
+    /// bitmask is shortened, because the keys past the end of the bitmask cannot be selected.
     ///
     /// # Safety
     ///
-    /// `params` describes live device memory, and the role was derived from it.
+    /// `params` must describe live device memory, and the role must have been derived from it.
     #[inline(always)]
     pub(super) unsafe fn segment<K: Key>(self, params: &ColumnParams) -> Segment<'_, K> {
         let mut segment = Segment::without_window(&params.call, self.segment.into());
@@ -55,6 +57,7 @@ impl ThreadRole {
     #[inline(always)]
     pub(super) fn walk(self, params: &ColumnParams, segment_len: u32) -> Walk {
         let start = self.part * params.keys_per_block;
+        // The second launch reads all of the segment's slots in the workspace, however long the segment is.
         let available =
             if params.pass == ColumnPass::Merge { u32::MAX } else { segment_len.saturating_sub(start) };
         let len = if self.is_active { available.min(params.keys_per_block) } else { 0 };
@@ -66,8 +69,8 @@ impl ThreadRole {
     }
 }
 
-/// A range of keys in the order of their tie-break preference. The *position* of a key in that order is its
-/// preference.
+/// A range of keys, walked from the end that the tie-break prefers. A key's *position* is its distance from
+/// that end, so the smaller position wins a tie.
 ///
 /// The range consists of indices in the segment or, in [`ColumnPass::Merge`], of slots in the workspace.
 #[derive(Clone, Copy)]

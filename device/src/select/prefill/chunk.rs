@@ -1,6 +1,6 @@
-//! Compares the codes of a *chunk* with the splitter's code. A chunk is 32 adjacent [positions](super::row)
-//! of the row, which correspond to one word of the bitmap of selected keys. Each code is one byte, so 32-bit
-//! arithmetic compares four at a time.
+//! Compares the [codes](super::code) (bucket numbers) of a *chunk* with the code of the splitter, which is
+//! the k-th key's bucket. A chunk is 32 adjacent [positions](super::row) of the row, which correspond to one
+//! word of the bitmap of selected keys. Each code is one byte, so 32-bit arithmetic compares four at a time.
 
 use super::code::MAX_CODE;
 use super::row::PrefillRow;
@@ -53,6 +53,7 @@ pub(super) fn compare_with_splitter<K: Key, const THREADS: u32>(
 fn byte_carries(a: u32, b: u32, carries_in: u32) -> u32 {
     // With the highest bits masked off, no byte can carry into the next one.
     let low_sums = (a & !BYTE_HIGH_BITS) + ((b & !BYTE_HIGH_BITS) + carries_in);
+    // The carry-out is the majority of the highest bits of `a`, `b` and `low_sums`.
     (a & b | (a | b) & low_sums) & BYTE_HIGH_BITS
 }
 

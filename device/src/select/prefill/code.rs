@@ -33,7 +33,7 @@ impl FloatEncoder {
     const MARGIN_AFTER_SAMPLE: f32 = 0.02;
 
     /// Estimates the range of the buckets from a sample of the row. Warp 0 takes the sample, and publishes
-    /// the encoder in shared memory. Takes one block barrier.
+    /// the encoder in shared memory. Includes a block barrier.
     ///
     /// # Safety
     ///
@@ -78,8 +78,9 @@ impl FloatEncoder {
         });
 
         let best = a.min(b).min(c.min(d));
-        // If at most a quarter of the keys are selected, the k-th key is very likely better than the best key
-        // of some lane. The range can then end at the worst of the lanes' best keys.
+        // If at most a quarter of the keys are selected, it is very likely that at least one lane has sampled
+        // no selected key. The range can then end at the worst of the lanes' best keys, and still include the
+        // k-th key.
         let worst = if 4 * row.k <= row.end { best } else { a.max(b).max(c.max(d)) };
         // Ignore huge values, which mask keys or force their selection, because they would stretch the range.
         let best = if best > -params.huge_magnitude { best } else { params.huge_magnitude };
@@ -104,8 +105,9 @@ impl FloatEncoder {
     /// Returns the code of `key`.
     ///
     /// The first multiply-add maps the key to the range from 0 to 1. The second multiplies by the subnormal
-    /// float whose bits are `MAX_CODE`, so the bits of the product are the code, and no conversion to an
-    /// integer is needed. Adding +0 turns a product of −0 into +0.
+    /// float whose bits are `MAX_CODE`. The bits of a subnormal float are proportional to its value, so the
+    /// bits of the product are the code, and no conversion to an integer is needed. Adding +0 turns a product
+    /// of −0 into +0.
     #[inline(always)]
     pub(super) fn encode(self, key: f32) -> u32 {
         multiply_add(multiply_add_saturated(key, self.scale, self.offset), f32::from_bits(MAX_CODE), 0.0)
@@ -123,6 +125,7 @@ pub(super) fn has_f16_keys<K: Key>(params: &PrefillParams) -> bool {
 #[inline(always)]
 fn to_sortable_bits(value: f32) -> u32 {
     let bits = value.to_bits();
+    // Flip all bits of a negative value, and only the sign bit of any other value.
     bits ^ ((bits as i32 >> 31) as u32 | 1 << 31)
 }
 

@@ -51,7 +51,8 @@ pub(super) unsafe fn build_from_bitmap<K: Key, const THREADS: u32>(row: &Prefill
 /// Prepends all 32 indices of a [chunk](super::chunk), starting at `first_index`, before `cursor`.
 ///
 /// If a long run of keys is selected, the lanes' parts of the list all start in the same bank of shared
-/// memory. To avoid bank conflicts, each lane starts at a different key of its chunk.
+/// memory. To avoid bank conflicts, each lane starts two keys after the previous lane, because a bank holds
+/// two 16-bit indices.
 #[inline(always)]
 fn prepend_full_chunk(cursor: &mut Shared<u16>, first_index: u32) {
     // `opaque` keeps the compiler from hoisting this work, which would slow down rows without a full chunk.
@@ -79,7 +80,7 @@ fn prepend_dense_chunk(cursor: &mut Shared<u16>, first_index: u32, bits: u32) {
 fn prepend_sparse_chunk(cursor: &mut Shared<u16>, first_index: u32, mut bits: u32) {
     while bits != 0 {
         let bit = highest_bit(bits);
-        // The condition 1 is always true.
+        // `prepend_if` stores if its first argument is nonzero, so the 1 makes it unconditional.
         cursor.prepend_if(1, first_index.wrapping_add(bit));
         bits ^= 1u32.unbounded_shl(bit);
     }

@@ -1,10 +1,10 @@
 //! Further counting passes for a row that has a NaN, or whose splitter (the k-th key's bucket) has too many
 //! keys to rank. These passes compute the codes from ordered keys, using an [`IntegerEncoder`].
 //!
-//! The first two passes spread their buckets over the range of a sample of the splitter's keys. One such pass
-//! is enough for nearly every row, even if most keys are masked or equal. If the samples are misleading,
-//! later passes subdivide the range that is known to contain the k-th key. Each later pass shrinks that range
-//! by a factor of at least 64.
+//! The first two of these passes spread their buckets over the range of a sample of the splitter's keys. One
+//! such pass is enough for nearly every row, even if most keys are masked or equal. If the samples are
+//! misleading, later passes subdivide the range that is known to contain the k-th key. Each later pass
+//! shrinks that range by a factor of at least 64.
 
 use super::chunk;
 use super::code::{IntegerEncoder, PrefillKeyRange, to_ordered_key};
@@ -35,6 +35,7 @@ pub(super) unsafe fn refine_splitter<K: Key, const THREADS: u32>(
     row: &PrefillRow<K, THREADS>,
     mut splitter: PrefillSplitter,
 ) -> PrefillSplitter {
+    // The range of ordered keys that is known to contain the k-th key.
     let mut known_range = PrefillKeyRange { min: 0, max: u32::MAX >> PrefillRow::<K, THREADS>::UNUSED_BITS };
     let mut passes = 0;
     loop {
@@ -70,13 +71,14 @@ pub(super) unsafe fn refine_splitter<K: Key, const THREADS: u32>(
 /// Stores a sample of the splitter's ordered keys in shared memory, and returns the size of the sample.
 ///
 /// The splitter's keys get consecutive numbers, in an arbitrary order. The sample has one key for each number
-/// that is a multiple of a fixed step.
+/// that is a multiple of a fixed step. `collected_count` must still be 0, as the last counting pass has left
+/// it.
 #[inline(always)]
 fn take_sample<K: Key, const THREADS: u32>(row: &PrefillRow<K, THREADS>, splitter: PrefillSplitter) -> u32 {
     begin_stage!("sample again");
     let memory = row.memory();
     let step = splitter.key_count.div_ceil(PrefillMemory::MAX_SAMPLED_KEYS).next_power_of_two();
-    // Counts the multiples of `step`, including 0, that are below `number`.
+    // Counts the multiples of `step`, including 0, that are below `number`. The shift divides by `step`.
     let multiples_below = |number: u32| (number + step - 1) >> highest_bit(step);
     for chunk in strided(thread::index(), row.chunk_count(), THREADS) {
         let mut in_splitter = chunk::compare_with_splitter(row, chunk, splitter.code).in_splitter;
@@ -94,12 +96,13 @@ fn take_sample<K: Key, const THREADS: u32>(row: &PrefillRow<K, THREADS>, splitte
     multiples_below(splitter.key_count)
 }
 
-/// Returns the range from the smallest to the largest sampled key. If more than half of the sample equals its
-/// middle entry, the range contains only that key, which then gets a bucket to itself.
+/// Returns the range from the smallest to the largest sampled key. If more than half of the sampled keys
+/// equal the one in the middle of the unsorted sample, the range contains only that key, which then gets a
+/// bucket to itself.
 ///
 /// # Safety
 ///
-/// All lanes of a warp must call this together.
+/// All lanes of a warp must call this together, after [`take_sample`] and a barrier.
 #[inline(always)]
 unsafe fn sample_range<K: Key, const THREADS: u32>(
     row: &PrefillRow<K, THREADS>,

@@ -19,8 +19,8 @@ pub(super) struct PrefillSplitter {
 }
 
 impl PrefillSplitter {
-    /// Finds the splitter in the histogram. The search first picks a group of eight adjacent buckets, and
-    /// then a bucket within that group. Every warp runs the whole search itself, which saves a barrier.
+    /// Finds the splitter in the histogram. The search first picks a *coarse bucket* of eight adjacent
+    /// buckets, and then one of those eight. Every warp runs the whole search itself, which saves a barrier.
     ///
     /// # Safety
     ///
@@ -35,14 +35,14 @@ impl PrefillSplitter {
 
         let [a, b, c, d] =
             counts.load16(BUCKETS_PER_LANE * lane).wrapping_add(counts.load16(BUCKETS_PER_LANE * lane + 4)).0;
-        let (group, rank_in_group) = find_lane_with_rank(a + b + c + d, row.k);
+        let (coarse_bucket, rank_in_coarse) = find_lane_with_rank(a + b + c + d, row.k);
         // Lanes 8 to 31 repeat the counts of lanes 0 to 7. That is harmless, because the search stops at one
         // of the first eight lanes.
-        let count = counts.load(BUCKETS_PER_LANE * group + lane % BUCKETS_PER_LANE);
-        let (bucket_in_group, selected_count) = find_lane_with_rank(count, rank_in_group);
+        let count = counts.load(BUCKETS_PER_LANE * coarse_bucket + lane % BUCKETS_PER_LANE);
+        let (fine_bucket, selected_count) = find_lane_with_rank(count, rank_in_coarse);
         Self {
-            code: BUCKETS_PER_LANE * group + bucket_in_group,
-            key_count: warp::shuffle(warp::FULL_MASK, count, bucket_in_group),
+            code: BUCKETS_PER_LANE * coarse_bucket + fine_bucket,
+            key_count: warp::shuffle(warp::FULL_MASK, count, fine_bucket),
             selected_count,
         }
     }

@@ -33,6 +33,7 @@ pub(super) unsafe fn select_preferred<K: Key, const THREADS: u32>(
     // ties after them if larger indices are preferred.
     let cut =
         if prefers_larger { splitter.key_count - splitter.selected_count } else { splitter.selected_count };
+    // The number of ties between the start of this thread's next chunk and the cut.
     let mut ties_until_cut =
         cut.saturating_sub(block_exclusive_sum_no_total(THREADS, memory.scan_scratch, thread_ties));
     for chunk in row.thread_chunks() {
@@ -44,8 +45,8 @@ pub(super) unsafe fn select_preferred<K: Key, const THREADS: u32>(
     block::sync();
 }
 
-/// Clears the lowest `count` set bits of `bits`. For all chunks but one, `count` is 0 or covers all set bits,
-/// so the loop rarely runs.
+/// Clears the lowest `count` set bits of `bits`. The caller's `count` is 0 or covers all set bits, except in
+/// the one chunk that contains the cut, so the loop rarely runs.
 #[inline(always)]
 fn clear_lowest_set_bits(bits: u32, count: u32) -> u32 {
     if count >= bits.count_ones() {

@@ -1,6 +1,10 @@
 //! Assigns rows to blocks, for launches in which the assignment depends on the row lengths.
 //!
-//! In a *divided* launch every block reads all lengths and computes the same assignment:
+//! Both kernels call [`list_jobs`] once, and [`next_job`] after each job. A *job* is a block's work on one
+//! row.
+//!
+//! In a *divided* launch, several blocks may share a long row. Every block reads all lengths and computes the
+//! same assignment:
 //!
 //! 1. Some blocks are reserved for the short rows.
 //! 2. The *quota* is the total length of the long rows, divided by the number of blocks that are not
@@ -99,14 +103,15 @@ impl LengthTotals {
         Self { length_units, long_row_units, short_rows }
     }
 
-    /// Returns how many of the launch's `blocks` a long row gets per unit of its length. `self` must hold the
-    /// totals of all `rows`.
+    /// Returns how many of the launch's `blocks` a long row gets per unit of its length. This is the
+    /// reciprocal of the [quota](self). `self` must hold the totals of all `rows`.
     ///
     /// Floating-point reciprocals avoid three integer divisions, which every block would have to wait for.
     #[inline(always)]
     fn blocks_per_unit(self, rows: u32, blocks: u32) -> f32 {
-        // Reserve a block for each short row, up to half of all blocks. In any case, reserve so many that
-        // their job queues can hold all rows except one split row.
+        // Reserve a block for each short row, up to half of all blocks. But always reserve enough blocks for
+        // their job queues to hold all rows that stay whole. If any row is split, at most `rows - 1` stay
+        // whole.
         let reserved_blocks = self
             .short_rows
             .min(blocks / 2)
@@ -120,14 +125,15 @@ impl LengthTotals {
     }
 }
 
-/// The number of parts of split rows and the number of whole rows. Both are packed into one word, so that a
-/// single scan sums both.
+/// A number of jobs: the number of parts of split rows in the low bits, and the number of rows that are not
+/// split in the high bits. Both are packed into one word, so that a single scan sums both.
 #[derive(Clone, Copy)]
 struct JobCounts(u32);
 
 impl JobCounts {
     const PART_COUNT_BITS: u32 = ServingPlan::MAX_DIVIDED_BLOCKS.ilog2() + 1;
     const NONE: Self = Self(0);
+    /// The single job of a row that is not split.
     const WHOLE_ROW: Self = Self(1 << Self::PART_COUNT_BITS);
 
     #[inline(always)]
@@ -161,8 +167,8 @@ impl<'p, const THREADS: u32, const IS_DIVIDED: bool> LengthSurvey<'p, THREADS, I
     /// The minimum length of one block's part of a split row, in units of [`KEYS_PER_UNIT`] keys.
     const MIN_UNITS_PER_PART: u32 = ServingPlan::MIN_KEYS_PER_THREAD * THREADS / KEYS_PER_UNIT;
 
-    /// In a divided launch, every block examines all rows. Otherwise each block examines its own range of
-    /// rows.
+    /// Chooses the rows that this block examines. In a divided launch, every block examines all rows.
+    /// Otherwise each block examines its own range of rows.
     #[inline(always)]
     fn new(params: &'p ServingParams) -> Self {
         let (rows_per_scan, rows) = (params.plan.rows_per_scan, params.call.num_segments);
@@ -248,7 +254,8 @@ impl<'p, const THREADS: u32, const IS_DIVIDED: bool> LengthSurvey<'p, THREADS, I
     ///
     /// # Safety
     ///
-    /// All lanes of a warp that has rows must call this together, between two barriers.
+    /// All lanes of a warp that has rows must call this together, after [`load_lengths`](Self::load_lengths)
+    /// and a barrier. Another barrier must follow.
     #[inline(always)]
     unsafe fn count_jobs(&mut self, memory: &mut LengthSurveyMemory) -> JobCounts {
         let params = self.params;
@@ -274,8 +281,9 @@ impl<'p, const THREADS: u32, const IS_DIVIDED: bool> LengthSurvey<'p, THREADS, I
     #[inline(always)]
     fn jobs_for_length(&self, len: u32) -> JobCounts {
         let units = len / KEYS_PER_UNIT;
-        // The small addend keeps a rounding error from costing a row one of its blocks. Over all split rows,
-        // the addends total less than one block.
+        // The conversion rounds down, so a rounding error could cost a row a block, for example by giving
+        // 2.9999 instead of 3. The small addend prevents that. Over all split rows, the addends total less
+        // than one block.
         let proportional_parts =
             multiply_add(units as f32, self.blocks_per_unit, 0.5 / ServingPlan::MAX_DIVIDED_BLOCKS as f32)
                 as u32;
@@ -341,6 +349,9 @@ impl<'p, const THREADS: u32, const IS_DIVIDED: bool> LengthSurvey<'p, THREADS, I
                     // one split row to the next. Each split row therefore gets its own slab.
                     let slab =
                         row.min(earlier_jobs.parts() / 2).min((thread::block_count() / 2).saturating_sub(1));
+                    // Each earlier slab takes `slab_capacity` entries, plus `slab_capacity_per_part` for each
+                    // of its row's parts. The limits of `slab` and `first_part` that depend on the block
+                    // count keep the slab inside the workspace if the lengths change during the launch.
                     let first_part =
                         earlier_jobs.parts().min(thread::block_count().saturating_sub(reader.block_count));
                     let plan = &self.params.plan;
@@ -400,13 +411,15 @@ pub(super) unsafe fn list_jobs<const THREADS: u32, const IS_DIVIDED: bool>(
     jobs.first_job_claims.get().load(0) > 0
 }
 
-/// Returns a whole row's position among this block's jobs, or [`NO_ROW`] if another block gets the row.
+/// For a row that is not split, returns its position among this block's jobs, or [`NO_ROW`] if another block
+/// gets the row.
 ///
 /// `whole_row_index` counts only the rows that are not split. The first `split_blocks` blocks work on split
 /// rows, and get no whole rows.
 #[inline(always)]
 fn job_index_of_whole_row(whole_row_index: u32, split_blocks: u32) -> u32 {
     let other_blocks = thread::block_count().saturating_sub(split_blocks).max(1);
+    // Each round deals one row to each of the other blocks. Odd rounds deal in descending block order.
     let round = whole_row_index / other_blocks;
     let position = whole_row_index - round * other_blocks;
     let block = split_blocks + if round.is_multiple_of(2) { position } else { other_blocks - 1 - position };

@@ -13,7 +13,8 @@ use crate::primitives::{HistogramBucket, strided, warp_exclusive_sum, warp_inclu
 /// larger number is faster, but each vector takes four registers.
 #[inline(always)]
 pub(super) fn coarse_bucket_count(counts: ReadOnlyShared<u32>, lane: u32, loads_in_flight: u32) -> u32 {
-    // Each lane starts at a different vector, to avoid bank conflicts.
+    // The 32 counts are eight vectors of four. Adjacent lanes start at different vectors, to avoid bank
+    // conflicts.
     let vector_sum = |i: u32| counts.load16(WARP_SIZE * lane + (lane + i) % 8 * 4).0.iter().sum::<u32>();
     if loads_in_flight == 8 {
         return (0..8).map(vector_sum).sum();
@@ -25,7 +26,10 @@ pub(super) fn coarse_bucket_count(counts: ReadOnlyShared<u32>, lane: u32, loads_
 }
 
 /// Finds the bucket that holds the item of `rank` (counted from 1) in a histogram with one bucket per lane.
-/// `count` is the count of this lane's bucket. The returned index is 32 if there are fewer than `rank` items.
+/// `count` is the count of this lane's bucket.
+///
+/// If there are fewer than `rank` items, the result's `index` is 32, its `count_before` is the number of all
+/// items, and its `count` is meaningless.
 ///
 /// # Safety
 ///
@@ -40,7 +44,10 @@ pub(super) unsafe fn find_lane_of_rank(count: u32, rank: u32) -> HistogramBucket
 }
 
 /// Finds the bucket that holds the item of `rank` (counted from 1) in a histogram of `32 * N` buckets, where
-/// `N` is 1, 4 or 8. The bucket's index is `32 * N` if there are fewer than `rank` items.
+/// `N` is the number of buckets per lane: 1, 4 or 8.
+///
+/// If there are fewer than `rank` items, the result's `index` is `32 * N`, its `count_before` is the number
+/// of all items, and its `count` is meaningless.
 ///
 /// # Safety
 ///

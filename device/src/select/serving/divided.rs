@@ -1,9 +1,10 @@
-//! The kernel for a [divided](super::assign) launch. A row that is not split is handled as in
-//! [`run`](super::run).
+//! The kernel for a [divided](super::assign) launch, in which several blocks may share a long row without
+//! being a cluster. A row that is not split is handled as in [`run`](super::run).
 //!
 //! The blocks of a [split](super::split) row normally write their candidates to the row's *slab* in the
 //! workspace, and the block that finishes last selects from them. If that fails, the job has one of three
-//! more [outcomes](JobOutcome). Each of these steps either ends the block's job, or leads to the next step:
+//! more [outcomes](JobOutcome). Each outcome names a step, which either ends the block's job or leads to the
+//! next step:
 //!
 //! 1. [`RECOVER_PART`](JobOutcome::RECOVER_PART): a block selects from its own part of the row.
 //! 2. [`RECOVER_SLAB`](JobOutcome::RECOVER_SLAB): the last block selects from the items that all blocks
@@ -31,6 +32,7 @@ impl JobOutcome {
     /// example because the slab's candidates do not fit in its shared memory.
     pub(super) const RECOVER_SLAB: Self = Self(6);
 
+    /// Returns whether the outcome is `RECOVER_PART` or `RECOVER_SLAB`, which are the two largest values.
     #[inline(always)]
     pub(super) fn needs_recovery(self) -> bool {
         self.0 >= Self::RECOVER_PART.0

@@ -15,6 +15,7 @@ use cluster_topk_abi::policy::ServingMemory;
 /// A block's view of its group.
 #[derive(Clone, Copy)]
 pub(super) struct ServingGroup<const THREADS: u32, const IN_CLUSTER: bool> {
+    /// This block's index within the group.
     pub(super) rank: u32,
     /// The number of blocks in the group, which is a power of two.
     pub(super) size: u32,
@@ -58,13 +59,15 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> ServingGroup<THREADS, IN_CLUSTE
     /// Returns the index of this block's cluster in the grid, or the block's own index without `IN_CLUSTER`.
     #[inline(always)]
     pub(super) fn cluster_index() -> u32 {
-        // Divide by the cluster size with a shift. That is cheaper than `%clusterid`, for which the assembler
-        // emits a division. `opaque` makes the compiler recompute the index at each call, instead of keeping
-        // it in a register.
+        // Divide by the cluster size with a shift. The size is a power of two, so its logarithm is the number
+        // of set bits in `size - 1`. The shift is cheaper than `%clusterid`, for which the assembler emits a
+        // division. `opaque` makes the compiler recompute the index at each call, instead of keeping it in a
+        // register.
         opaque(thread::block_index())
             .wrapping_shr((opaque(Self::whole_cluster().size) - 1).count_ones() * u32::from(IN_CLUSTER))
     }
 
+    /// Returns whether the group has other blocks besides this one.
     #[inline(always)]
     pub(super) fn has_peers(self) -> bool {
         IN_CLUSTER && self.size > 1
@@ -177,12 +180,14 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> ServingGroup<THREADS, IN_CLUSTE
         array.load16(index)
     }
 
-    /// Returns the minimum and the maximum over all threads of the group. In a cluster, this overwrites the
-    /// words that the block has passed to [`publish`](Self::publish).
+    /// Returns the minimum and the maximum over all threads of the group, and includes a barrier of the
+    /// group. In a cluster, this overwrites the words that the block has passed to
+    /// [`publish`](Self::publish).
     ///
     /// # Safety
     ///
-    /// All threads of the group must call this together.
+    /// All threads of the group must call this together, and none may still be reading `memory` from an
+    /// earlier use. The group must pass another barrier before any of its blocks exits.
     #[inline(always)]
     pub(super) unsafe fn reduce_min_max(
         self,
@@ -270,6 +275,7 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> ServingGroup<THREADS, IN_CLUSTE
         #[cfg(feature = "cluster")]
         if self.has_peers() {
             let count = if lane() < self.size { counter.map_to_rank(lane()).load(0) } else { 0 };
+            // `differs` is nonzero if any word of this lane's block differs from that word of block 0.
             let differs = [min, max, admits_all]
                 .into_iter()
                 .fold(0, |differs, word| differs | word ^ warp::shuffle(warp::FULL_MASK, word, 0));
@@ -328,8 +334,8 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> ServingGroup<THREADS, IN_CLUSTE
     ///
     /// # Safety
     ///
-    /// All threads of the block must call this together, between two group barriers. Both arrays of `sums`
-    /// must be as long as `counts`.
+    /// All threads of the block must call this together, between two group barriers. The length of `counts`
+    /// must be a multiple of 8, and both arrays of `sums` must be at least that long.
     #[inline(always)]
     pub(super) unsafe fn sum_counts(
         self,

@@ -23,6 +23,8 @@ use cluster_topk_abi::policy::ServingMemory;
 
 /// A bucket's start offset, dense flag and current length. They are packed into one word, so that the atomic
 /// addition that reserves an item's slot in the bucket also returns the other two fields.
+///
+/// Bits 16 to 31 hold the start offset, bit 15 the flag, and bits 0 to 14 the length.
 #[derive(Clone, Copy)]
 struct IndexBucket(u32);
 
@@ -83,7 +85,8 @@ impl<const THREADS: u32> IndexSorter<THREADS> {
         let buckets = words.slice(WARP_SIZE, Self::BUCKETS);
         let bitmaps = words.slice(WARP_SIZE + Self::BUCKETS, item_count.next_multiple_of(4));
         let grouped_indices = words.slice(WARP_SIZE + Self::BUCKETS + bitmaps.len(), item_count);
-        // Use the narrowest buckets that cover `max_index`, but at least 32 indices per bucket.
+        // Use the narrowest buckets that cover `max_index`: the shift is the bit length of `max_index` minus
+        // the bits of a bucket's number. It is at least 5, so that a bucket's bitmap consists of whole words.
         let bucket_shift = (32 - Self::BUCKETS.ilog2()).saturating_sub(max_index.leading_zeros()).max(5);
         // `opaque` keeps the compiler from recomputing the mask at each use.
         let bitmap_word_mask = opaque(!u32::MAX.wrapping_shl(bucket_shift - 5));
@@ -119,13 +122,15 @@ impl<const THREADS: u32> IndexSorter<THREADS> {
     ///
     /// # Safety
     ///
-    /// All threads of the block must call this together, after [`clear`](Self::clear) and a barrier.
+    /// All threads of the block must call this together, after [`clear`](Self::clear) and a barrier. No index
+    /// may exceed the `max_index` that was passed to [`new`](Self::new).
     #[inline(always)]
     pub(super) unsafe fn group_by_bucket(self, index_of: impl Fn(u32) -> u32) {
         let thread_items = || strided(thread_index(), self.grouped_indices.len(), THREADS);
         for i in thread_items() {
             let bucket = self.bucket_of(index_of(i));
             self.buckets.add(bucket, 1);
+            // Each thread scans four buckets, so each warp scans `4 * WARP_SIZE`.
             self.warp_counts.add(bucket / (4 * WARP_SIZE), 1);
         }
         block::sync();

@@ -1,5 +1,5 @@
 //! The kernel for ordinary calls with float keys, and for the calls that inference servers make. It supports
-//! lengths in device memory, options, and `k` up to 4,096.
+//! lengths in device memory, *options* such as a mask or a page table, and `k` up to 4,096.
 //!
 //! A call with few rows spends its time on barriers, on dependent loads and on the instructions of a single
 //! block, so the kernel minimises all three.
@@ -7,18 +7,21 @@
 //! A *job* is a block's work on one row. A block runs its [jobs](assign) one after another. For each job it
 //! tries the [`fast`] path first, and falls back to the [`general`] path if the fast path gives up. The other
 //! modules in this folder are shared by both paths, and [`memory`] says who owns each part of shared memory.
-//! Launches in which several blocks share a row without a cluster use a separate kernel, [`divided`].
+//! In a *divided* launch, several blocks may share a row without being a cluster. Such a launch uses a
+//! separate kernel, [`divided`].
 //!
 //! Items are always ordered by key and then by [tie-break preference](crate::primitives::ties), so the steps
 //! are the same whether or not the call asks for deterministic ties.
 //!
-//! The kernel has two forms, which differ only in the last step of each path. The *ascending form* writes the
-//! items in index order. The other form writes them sorted by key, or in whichever order is fastest.
+//! The kernel is compiled in two versions, or *forms*, which differ only in the last step of each path. The
+//! *ascending form* writes the items in index order. The other form writes them sorted by key, or in
+//! whichever order is fastest.
 //!
 //! Two rules apply throughout the code:
 //!
 //! * One warp computes the values that are the same for all warps, and leaves them in shared memory. This
-//!   saves time, because an instruction that all 32 warps of a block execute takes eight cycles.
+//!   saves time, because an SM issues at most four warp instructions per cycle, so an instruction that all 32
+//!   warps of a block execute takes eight cycles.
 //! * A value that lives across a branch is always fully initialised, so it is not an `Option` or an enum with
 //!   fields. If a part of it could be undefined, the assembler would reserve that part's registers for the
 //!   whole loop over the jobs.
@@ -29,8 +32,11 @@
 //! | term | meaning |
 //! | --- | --- |
 //! | group | the block or the cluster that works on a row |
+//! | leader | the block of rank 0 in a group, which combines the group's results |
 //! | peers | the other blocks of a block's cluster |
 //! | split row | a row that several blocks of a divided launch share; see [`split`] |
+//! | slab | the part of the workspace in which the blocks of a split row collect their candidates |
+//! | last block | the block of a split row that finishes last, and selects from the slab |
 //! | splitter | the histogram bucket that contains the k-th key |
 //! | winners | the items of the splitter that are selected |
 //! | compiler | rustc, which emits PTX. [`opaque`](crate::arch::opaque) hides a value from its optimiser |
@@ -75,7 +81,7 @@ impl JobOutcome {
     const USE_GENERAL_PATH: Self = Self(1);
     /// The fast path has not tried the row yet.
     const TRY_FAST_PATH: Self = Self(2);
-    /// The block has gathered all selected items of the row, and must still sort and write them.
+    /// The block is the leader, and has gathered the items of its group. It must still sort and write them.
     const SORT_GATHERED_ITEMS: Self = Self(3);
 }
 
@@ -99,6 +105,7 @@ pub unsafe fn run<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(parameter:
     // The generic argument `false` in the calls below is `IS_DIVIDED`.
     let is_assigned_by_length =
         || !IN_CLUSTER && parameter.get().fast_path.flags.contains(FastPathFlags::ASSIGNED_BY_LENGTH);
+    // Returns the block's current job. `extent` is used only if the row follows from the block's index.
     let job = |jobs: &JobQueue, extent| {
         if is_assigned_by_length() {
             // No row is split in this kernel. Setting `reader` to a constant tells the compiler so.

@@ -39,7 +39,7 @@ pub(super) struct RankedItem {
 /// # Safety
 ///
 /// All threads of the block must call this together. `slots` must be within `items`, and must not be longer
-/// than `THREADS`.
+/// than `THREADS`. A barrier must have followed the last write to `items`.
 #[inline(always)]
 pub(super) unsafe fn for_each_ranked<const THREADS: u32>(
     items: ReadOnlyShared<u64>,
@@ -77,7 +77,8 @@ pub(super) unsafe fn for_each_ranked<const THREADS: u32>(
 ///
 /// # Safety
 ///
-/// All threads of the block must call this together. `count` must not exceed `items.len()` or `THREADS`.
+/// All threads of the block must call this together. `count` must not exceed `items.len()` or `THREADS`. A
+/// barrier must have followed the last write to `items`.
 #[inline(always)]
 pub(super) unsafe fn for_each_winner<const THREADS: u32>(
     items: ReadOnlyShared<u64>,

@@ -1,5 +1,5 @@
-//! Helpers for sampling the keys of a row. The sample consists of *runs* of adjacent keys. Out of every
-//! `step` consecutive runs of the row, a hash chooses one.
+//! Helpers for sampling the keys of a row. The sample consists of *runs* of adjacent keys. To sample one key
+//! in every `step`, a hash chooses one out of every `step` consecutive runs of the row.
 
 use crate::arch::Vec16;
 use crate::arch::global::Global;

@@ -30,8 +30,8 @@ impl<const COUNT: u32> FastBuckets<COUNT> {
     #[inline(always)]
     pub(super) fn from_max_and_span(max: f32, span: f32, fraction: f32) -> Self {
         let scale = fraction * reciprocal(span);
-        // If `span` is zero, negative or not finite, use a scale of 1. Any positive scale keeps the keys in
-        // order.
+        // If `span` is zero, tiny, negative or not finite, use a scale of 1. The limit of 1e38 is just below
+        // the largest `f32`. Any positive scale keeps the keys in order.
         let scale = if scale > 0.0 && scale < 1e38 { scale } else { 1.0 };
         Self { scale, offset: multiply_add(-max, scale, 1.0) }
     }
@@ -68,6 +68,9 @@ impl<const COUNT: u32> FastBuckets<COUNT> {
     }
 
     /// Returns the bucket of `key` plus [`ROUNDING_BIAS`].
+    ///
+    /// The inner multiply-add maps the key to `x`, clamped to the range from 0 to 1. The outer one computes
+    /// `(1 - x) * LAST_BUCKET`, and adding the bias rounds that to an integer.
     #[inline(always)]
     pub(super) fn biased_bucket_of(self, key: f32) -> f32 {
         multiply_add(

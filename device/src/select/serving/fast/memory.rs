@@ -7,6 +7,7 @@ use crate::select::serving::memory::{SharedArena, region};
 use crate::stages::sort::{SORT_ITEMS_PER_THREAD, SortBuffer};
 use cluster_topk_abi::params::{FastPathParams, SmemSpan};
 
+/// The regions of shared memory in which the leader sorts the gathered items.
 pub(super) struct FastSortMemory {
     /// The items that the leader has gathered.
     pub(super) items: SharedRegion<u64>,

@@ -1,14 +1,15 @@
 //! The fast path, for the rows of floats that are typical of inference servers ([`FastPathParams`]). It has
-//! two versions: a [`short`] row fits in the registers of its group, and a [`long`] row is streamed.
+//! two versions. A [`short`] row fits in the registers of its *group*, the block or the cluster that works on
+//! it. A [`long`] row is streamed through shared memory.
 //!
 //! Both versions count the keys in [`buckets`] of equal width. The bucket that contains the k-th key is the
 //! *splitter*. All keys in better buckets are selected, so only the keys in the splitter need to be ranked.
 //! Those of them that are selected are the *winners*. If the fast path cannot handle a row, such as one with
 //! a NaN, it writes nothing and leaves the row to the general path.
 //!
-//! A *plateau* is a k-th key that has too many ties to rank. The ties are then taken in tie-break order
-//! instead; see [`plateau`]. For sorted output, the leader finally gathers all items and [sorts](sorted)
-//! them.
+//! A *plateau* is a key that has too many ties to rank. If the k-th key is a plateau, its ties are taken in
+//! tie-break order instead; see [`plateau`]. For sorted output, the leader finally gathers all items and
+//! [sorts](sorted) them.
 //!
 //! The fast path represents a key in two ways:
 //!
@@ -107,7 +108,7 @@ pub(super) unsafe fn select_direct<K: Key, const THREADS: u32, const IN_CLUSTER:
         flags: fast_params.flags.difference(FastPathFlags::UNALIGNED | FastPathFlags::PARTIAL_VECTORS),
         ..*fast_params
     };
-    // With more spare vectors, ptxas 12.9 spills on sm_90.
+    // `spare_vectors` is 4, or 8 for 32-bit keys in a cluster. With more, ptxas 12.9 spills on sm_90.
     let spare_vectors = if IN_CLUSTER { 2 * K::BYTES } else { 4 };
     (short::select(row.with_fast_params(aligned_params), spare_vectors, memory), RowExtent::UNKNOWN)
 }
@@ -149,7 +150,8 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool, 
         // If a split row fits in the registers of one block, the first block handles it alone.
         JobOutcome::DONE
     } else {
-        // The 4 is `spare_vectors`.
+        // The 4 is `spare_vectors`: in addition to the keys, there are free registers for four 16-byte
+        // vectors.
         let outcome = short::select(row, 4, memory);
         if IS_DIVIDED && outcome == JobOutcome::USE_GENERAL_PATH {
             JobOutcome::READ_ROW_ALONE

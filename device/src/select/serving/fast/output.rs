@@ -94,6 +94,8 @@ impl FastIndexMap {
 }
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> FastRow<'_, K, THREADS, IN_CLUSTER> {
+    /// Returns the translation of this row's indices. If the call has a row map, `row_map_entry` must have
+    /// been loaded.
     #[inline(always)]
     pub(super) fn index_map(&self) -> FastIndexMap {
         let fast_params = self.fast_params;
@@ -172,6 +174,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> FastRow<'_, K, THREADS,
         }
     }
 
+    /// Writes the keys of the valid `items`. If any of them is [`KEY_TO_RELOAD`], all are reloaded from the
+    /// input.
     #[inline(always)]
     fn write_keys<const N: usize>(&self, items: [FastOutputItem; N]) {
         #[allow(clippy::float_cmp, reason = "the comparison must match both zeros and nothing else")]
@@ -215,6 +219,7 @@ pub(super) struct FastOutputItem {
 /// Writes to the output row of a [`FastRow`].
 pub(super) struct FastOutput<'p, K, const THREADS: u32, const IN_CLUSTER: bool> {
     row: FastRow<'p, K, THREADS, IN_CLUSTER>,
+    /// The output row of 32-bit indices. It is used only if they are the call's only output.
     indices: Global<u32>,
 }
 
@@ -257,6 +262,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> FastOutput<'_, K, THREA
     /// call asks for either. All threads of one block call this.
     #[inline(always)]
     pub(super) fn finish_row(&self, count: u32) {
+        // The limit is `u32::MAX` if the call outputs item counts.
         if count < self.row.fast_params.fill_or_count_below {
             let call = &self.row.parameter.get().call;
             // SAFETY: all rows on the fast path have the same `k`, and no key is read through this segment.

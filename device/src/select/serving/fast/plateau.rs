@@ -25,7 +25,7 @@ pub(super) struct PlateauCounts {
     pub(super) is_neg_infinity: bool,
 }
 
-/// One block's portion of the selected keys.
+/// One block's portion of the selected keys of a row whose k-th key is on a plateau.
 #[derive(Clone, Copy)]
 pub(super) struct PlateauPortion {
     /// False if the k-th key is not on the plateau, in which case the other fields are meaningless. All
@@ -99,6 +99,7 @@ impl PlateauPortion {
         let selected_before =
             |tie_count: u32| tie_count.saturating_sub(first_selected_tie).min(total_selected_ties);
         Self {
+            // A row may fall short of `k` items only if it has no keys that are worse than the plateau.
             contains_kth_key: (total_better <= k) & ((missing_items == 0) | is_plateau_neg_infinity),
             selected_ties: selected_before(earlier_ties + counts.tie_count) - selected_before(earlier_ties),
             items_in_earlier_blocks: earlier_better + selected_before(earlier_ties),

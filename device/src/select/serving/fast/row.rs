@@ -21,7 +21,7 @@ use cluster_topk_abi::key_order::{KeyMasks, KeyType};
 use cluster_topk_abi::params::{FastPathFlags, FastPathParams, Flags, ServingParams};
 use core::marker::PhantomData;
 
-/// Maps the bits of an `f32` to a `u32` with the same order, and back.
+/// Maps the bits of an `f32` to a `u32` with the same order (`ordered`), and back (`bits`).
 pub(super) const F32_ORDER: KeyMasks<u32> = KeyMasks::<u32>::narrowed(KeyType::F32.masks());
 
 /// Converts a normalised key to the value by which its item is [ranked](super::super::rank). The best key has
@@ -136,6 +136,7 @@ impl<'p, K: Key, const THREADS: u32, const IN_CLUSTER: bool> FastRow<'p, K, THRE
     #[inline(always)]
     pub(super) fn try_set_extent(&mut self, extent: RowExtent) -> bool {
         self.len = extent.len;
+        // Without this flag, the row has neither a start nor a head.
         if !self.has_flag(FastPathFlags::UNALIGNED) {
             return true;
         }
@@ -200,8 +201,9 @@ impl<'p, K: Key, const THREADS: u32, const IN_CLUSTER: bool> FastRow<'p, K, THRE
 
     /// Returns the row with another copy of its `fast_params`.
     ///
-    /// If the copy has just been read from the kernel parameter, the compiler cannot keep values from an
-    /// earlier step in registers, or hoist computations out of a branch.
+    /// Callers use this in two ways. A copy with some flags cleared lets the compiler drop the code for those
+    /// flags. A copy that has just been read from the kernel parameter keeps the compiler from holding values
+    /// of an earlier step in registers, and from hoisting computations out of a branch.
     #[inline(always)]
     pub(super) fn with_fast_params<'r>(
         &self,

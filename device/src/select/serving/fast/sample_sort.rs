@@ -23,7 +23,7 @@ use core::array::from_fn;
 
 /// One item in every `SAMPLE_STEP` is sampled, so this is also the mean size of a bucket.
 pub(super) const SAMPLE_STEP: u32 = 16;
-/// The number of slots past the last item that the sort may read.
+/// The number of slots past the last item that the sort may read, because it reads four items at a time.
 pub(super) const PADDING_ITEMS: u32 = 3;
 
 /// Estimates from 32 of the `items` whether a few distinct keys make up a large part of them. All warps look
@@ -38,6 +38,7 @@ pub(super) unsafe fn has_many_ties(items: ReadOnlyShared<u64>) -> bool {
     let slot = (lane() * ((items.len() / WARP_SIZE) | 1)).min(items.len() - 1);
     // Load only the upper half of the item, which is its item value.
     let value = items.cast::<u32>().load(2 * slot + 1);
+    // There are many ties if at least a quarter of the lanes have the same value as the next lane.
     let next_lane_value = warp::shuffle(warp::FULL_MASK, value, (lane() + 1) % WARP_SIZE);
     warp::ballot(warp::FULL_MASK, value == next_lane_value).count_ones() >= WARP_SIZE / 4
 }
@@ -48,6 +49,7 @@ pub(super) struct BlockSampleSort<'m> {
     pub(super) max_bucket_sort_span: u32,
     /// Whether there are enough items for the sample sort to be used in place of the bucket sort.
     pub(super) has_enough_items: bool,
+    /// The array in which the sort groups the items by bucket.
     pub(super) scratch: &'m mut SharedRegion<u64>,
     pub(super) memory: &'m mut SampleSortMemory,
     pub(super) exchange: &'m mut GroupExchange,
@@ -116,9 +118,9 @@ unsafe fn sort<const THREADS: u32>(
     // Move each item to its bucket in `grouped`. That frees `items`, so each of its slots temporarily holds
     // the extent (`end << 16 | start`) of the bucket to which the slot belongs.
     //
-    // The extent goes in the upper half of the slot. If an item occurs twice, both copies get the same rank,
-    // and one slot keeps its extent. The lower half of that slot is then read as an index, and 0 is a valid
-    // one.
+    // The extent goes in the upper half of the slot, and the lower half is 0, which is a valid index. That
+    // matters if the keys or the lengths have changed during the launch, so that an item occurs twice. Both
+    // copies then get the same rank, and one slot keeps its extent, which the caller reads as an item.
     (0..SORT_ITEMS_PER_THREAD).filter(|&i| slot_of(i) < count).for_each(|i| {
         let extent = starts.load(buckets[i]);
         let slot = (extent & 0xffff) + slots_in_bucket[i];
@@ -136,8 +138,9 @@ unsafe fn sort<const THREADS: u32>(
     block::sync();
     (0..SORT_ITEMS_PER_THREAD).filter(|&i| slot_of(i) < count).for_each(|i| {
         let item = grouped.load(slot_of(i));
-        // The loop loads aligned pairs, so it may include items of the neighbouring buckets. That is
-        // harmless: the items of earlier buckets are smaller, and those of later buckets are larger.
+        // `first` is the bucket's start, rounded down to an even slot. The loop loads aligned pairs, so it
+        // may include items of the neighbouring buckets. That is harmless: the items of earlier buckets are
+        // smaller, and those of later buckets are larger.
         let first = extents[i] & 0xfffe;
         let rank = strided(first, extents[i] >> 16, 4).fold(first, |rank, offset| {
             let pairs = [offset, offset + 2].map(|offset| grouped.load16(offset));

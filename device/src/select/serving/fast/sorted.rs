@@ -30,8 +30,9 @@ use cluster_topk_abi::policy::ServingMemory;
 /// The maximum number of items for the rank sort, which compares each item with all others. For more items,
 /// the bucket sort is faster.
 const MAX_RANK_SORT_ITEMS: u32 = 208;
-/// The bucket sort is skipped if the item values span more than this, which is the span of 32 powers of two
-/// of an `f32`. A zero or an infinity among the keys typically has that effect.
+/// The bucket sort is skipped if the item values span more than this, which is the span of 32 powers of two.
+/// An `f32` has 2^23 values for each power of two. A zero or an infinity among the keys typically has that
+/// effect.
 const MAX_BUCKET_SORT_SPAN: u32 = 32 << 23;
 /// Replaces [`MAX_BUCKET_SORT_SPAN`] if there are many ties. Equal keys would overfill a bucket, unless the
 /// span is so small that the bucket sort also uses the indices to choose the buckets.
@@ -61,7 +62,7 @@ impl GatheredCounts {
         items: &mut SharedRegion<u64>,
         stored_counts: &mut SharedCell<Self>,
     ) -> JobOutcome {
-        // The last threads of the block do this, because they have the fewest keys.
+        // The last threads of the block store the padding and the counts, because they have the fewest keys.
         let reversed_thread = THREADS - 1 - thread_index();
         if reversed_thread < ITEMS_PER_ITERATION {
             let item_count = self.better_count + self.splitter_count;
@@ -202,6 +203,7 @@ unsafe fn bucket_sort_and_write<K: Key, const THREADS: u32, const IN_CLUSTER: bo
     // The bucket sort spreads ties over its buckets only if it sees a small range of values. So shift out the
     // low bits that a 16-bit key does not have. An `f16` has 13 fewer mantissa bits than an `f32`.
     let unused_bits = if row.is_f16() { 13 } else { 32 - 8 * K::BYTES };
+    // Word `2 * i` is the index of item `i`, and word `2 * i + 1` is its item value.
     let halves = unsorted.cast::<u32>();
     let buffer = memory.sort_buffer::<THREADS>(unsorted.len());
     let has_many_ties = sample_sort::has_many_ties(ReadOnlyShared::new(unsorted));

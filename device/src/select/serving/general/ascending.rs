@@ -1,5 +1,5 @@
-//! The last step of the general path in the ascending form: the leader writes the selected items in index
-//! order.
+//! The last step of the general path in the ascending form, the version of the kernel for output in index
+//! order. The leader sorts and writes all selected items.
 
 use super::super::index_order::IndexSorter;
 use super::super::memory::GroupExchange;

@@ -21,6 +21,7 @@ use crate::primitives::region::SharedRegion;
 use crate::stages::cutoff::Cutoff;
 use cluster_topk_abi::params::KeySamplePlan;
 
+/// The number of buckets in the sample's histogram. One warp searches it, with eight buckets per lane.
 pub(super) const SAMPLE_BUCKETS: u32 = 8 * WARP_SIZE;
 
 /// Whether a sample's bound can be used. Only the first sample of a split row is
@@ -44,7 +45,7 @@ struct GeneralBoundSearch {
     /// [tie-break values](super::buckets::tie_break_value) instead of ordered keys.
     is_breaking_ties: bool,
     tied_key: u32,
-    /// The `[min, max]` of the first pass.
+    /// The `[min, max]` of the first pass, from which the range of the candidates' histogram is derived.
     initial_range: [u32; 2],
 }
 
@@ -67,7 +68,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
     ///
     /// # Safety
     ///
-    /// All threads of the block must call this together.
+    /// All threads of the block must call this together. No thread of the group may still be using this
+    /// block's slots or counts, and no copy into the rings may be in flight.
     #[inline(always)]
     pub(super) unsafe fn find_bound(
         &self,
@@ -168,6 +170,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         max_value: u32,
         correlation_count: &mut SharedRegion<u32>,
     ) -> bool {
+        // Returns 1 if column `i` holds a value that passes, and 0 otherwise.
         let passes = |i: usize| columns.valid_mask >> i & u32::from(columns.values[i] <= max_value);
         let sampled_runs =
             self.window().len() as f32 * reciprocal((KEYS_PER_RUN * self.planned_sample().step) as f32);
@@ -178,6 +181,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         )
     }
 
+    /// Returns the sampling step, and the rank of the sampled key that becomes the bound.
     #[inline(always)]
     fn planned_sample(&self) -> KeySamplePlan {
         if self.reader().block_count > 1 {
@@ -189,9 +193,10 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
 
     /// Returns this thread's contribution to the range of the first pass.
     ///
-    /// Normally each thread contributes its best key, so the range contains at least one key per thread. For
-    /// a small rank, only the best key of each four threads counts, which gives a shorter range. Either way,
-    /// the range should contain enough keys to reach the rank, but not many more.
+    /// The range should contain enough sampled keys to reach the bound's rank, but not many more. It starts
+    /// at the best sampled key. Normally it ends at the worst of the threads' best keys, so it contains at
+    /// least one key per thread. For a small rank, each set of four threads counts as one, which gives a
+    /// shorter range.
     ///
     /// # Safety
     ///
@@ -203,6 +208,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         let min_of_four_lanes = [1, 2]
             .into_iter()
             .fold(min, |best, lane_mask| best.min(warp::shuffle_xor(warp::FULL_MASK, best, lane_mask)));
+        // At least `rank` sets of four threads must exist, and have keys. Each set samples 16 keys per round.
         let is_rank_small = (4 * rank <= THREADS) & (16 * rank * step <= self.window().len());
         let range_end = if is_rank_small { min_of_four_lanes } else { min };
         BiasedMinMax { min, biased_max: range_end.wrapping_add(self.params.order.infinity_wrap_bias) }

@@ -27,9 +27,10 @@ pub(super) fn tie_break_value(tied_key: u32, ordered: u32, preference: u32) -> u
 /// Buckets of equal width over the values `min..=min + span`, with an optional *gap* around zero whose values
 /// all count as a single value.
 ///
-/// Half of all floats are between −1 and 1, but typically few keys are. If the range includes zero, the gap
-/// therefore covers all magnitudes except the largest eight powers of two, so that they share the bucket of
-/// zero.
+/// Ordered keys are evenly spaced in the bits of a float, so most of a range that includes zero consists of
+/// tiny magnitudes, which few keys have. The gap keeps these from taking most of the buckets. It covers all
+/// magnitudes except the largest eight powers of two. For keys from −256 to 256, for example, all keys
+/// between −1 and 1 share the bucket of zero.
 #[derive(Clone, Copy)]
 pub(super) struct GeneralBuckets {
     min: u32,
@@ -44,8 +45,8 @@ pub(super) struct GeneralBuckets {
 impl GeneralBuckets {
     /// Divides `min..=max` into at most `bucket_count` buckets, where `bucket_count` is a power of two.
     ///
-    /// If the keys are inside the gap, they stay in one bucket however many passes run. Callers therefore set
-    /// `has_gap` only for the first two passes, and never for tie-break values.
+    /// A pass with a gap cannot separate the keys that are inside the gap. Callers therefore set `has_gap`
+    /// only for the first two passes, and never for tie-break values.
     #[inline(always)]
     pub(super) fn new(min: u32, max: u32, order: &WordKeyOrder, has_gap: bool, bucket_count: u32) -> Self {
         let zero = order.ordered_zero;

@@ -155,6 +155,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
     /// Waits until the whole group has collected its candidates, and finds the bucket that holds the k-th
     /// key.
     ///
+    /// `is_split` says that this is the last block of a split row, which has loaded its candidates from the
+    /// slab. `is_last_attempt` says that the row was streamed without a bound.
+    ///
     /// # Safety
     ///
     /// All threads of the group must call this together, after they have counted their candidates. The group
@@ -209,8 +212,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         FirstPassResult { outcome: FirstPassOutcome(outcome), splitter, candidate_count, selected_count }
     }
 
-    /// Checks the bound, and searches the group's histogram for the k-th key. All blocks of the group arrive
-    /// at the same outcome.
+    /// Checks that the bound gave a usable set of candidates, and searches the group's histogram for the k-th
+    /// key. All blocks of the group arrive at the same outcome.
     ///
     /// # Safety
     ///

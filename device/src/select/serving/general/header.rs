@@ -27,8 +27,9 @@ const VECTORS_OFFSET: u32 = 8;
 const METHOD_OFFSET: u32 = 12;
 /// The offset of the row's first word in the call's mask, which says which keys may be selected (two words).
 const MASK_OFFSET: u32 = 16;
+/// Nonzero if the row has a mask.
 const HAS_MASK_OFFSET: u32 = 18;
-/// Nonzero if the window has vectors, and no key can be absent.
+/// Nonzero if the window has aligned vectors, and no key can be *absent*, that is, masked or skipped.
 const DENSE_VECTORS_OFFSET: u32 = 19;
 const ROW_INDEX_OFFSET: u32 = 20;
 
@@ -42,7 +43,7 @@ impl GeneralMethod {
     pub(super) const SKIP_ROW: Self = Self(0);
     /// No search is needed, because either all keys or no keys are selected.
     pub(super) const TAKE_FIRST_KEYS: Self = Self(1);
-    /// The block loads all of its keys into its slots.
+    /// The block loads all of its keys into its slots in shared memory.
     pub(super) const RESIDENT: Self = Self(2);
     /// The block streams its keys, and keeps only the candidates.
     const STREAMED: Self = Self(3);
@@ -148,6 +149,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         Segment { mask, ..self.load_segment(WINDOW_OFFSET) }
     }
 
+    /// Returns the row including any keys that an option forces into the result, unlike
+    /// [`window`](Self::window).
     #[inline(always)]
     pub(super) fn whole_row(&self) -> Segment<'_, K> {
         self.load_segment(WHOLE_ROW_OFFSET)
@@ -167,7 +170,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         self.header_words().load(HAS_MASK_OFFSET) != 0
     }
 
-    /// Returns whether the window has vectors, and no key can be absent.
+    /// Returns whether the window has aligned vectors, and no key can be *absent*, that is, masked or
+    /// skipped.
     #[inline(always)]
     pub(super) fn has_dense_vectors(&self) -> bool {
         self.header_words().load(DENSE_VECTORS_OFFSET) != 0
@@ -180,7 +184,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         let call = &self.params.call;
         let first = words.cast::<u64>().load(offset / 2);
         let range = SegmentRange { first, stride: call.key_element_stride, len: words.load(offset + 2) };
-        // SAFETY: the header describes a segment of the call.
+        // SAFETY: the header describes a segment of the call. The next line replaces the key range and the
+        // output length with those from the header, as `for_checked_call` requires.
         let segment = unsafe { Segment::for_checked_call(call, words.load(ROW_INDEX_OFFSET).into()) };
         Segment { range, output_len: words.load(offset + 3), ..segment }
     }

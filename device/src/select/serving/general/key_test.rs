@@ -30,6 +30,7 @@ const KIND_FLOAT: u32 = 0;
 const KIND_AFFINE: u32 = 1;
 /// A key passes if the call does not skip it, and its ordered key is at most `limit`.
 const KIND_ORDERED: u32 = 2;
+/// No key passes.
 const KIND_NEVER: u32 = 3;
 
 impl KeyTest {
@@ -66,10 +67,11 @@ impl KeyTest {
     #[inline(always)]
     pub(super) fn pass_mask<K: Key>(self, load: impl Fn(u32) -> Vec16, order: &WordKeyOrder) -> u32 {
         let batch: [Vec16; VECTORS_PER_BATCH] = from_fn(|i| load(i as u32));
+        // Returns the 32-bit word that contains the lane's key `i`.
         let word_of = |i: usize| batch[i / K::PER_VEC16].0[i * K::BYTES as usize / 4 % 4];
         // The keys are tested in *quads* of four. `push_bits_at_most` and `push_bits_not_less` compare a quad
-        // with the limit, and shift the four results into the mask. The first quad goes last, so it gets the
-        // lowest bits.
+        // with the limit, and shift the four results into the mask. The first quad is shifted in last, so it
+        // gets the lowest bits.
         let quads = (0..VECTORS_PER_BATCH * K::PER_VEC16 / 4).rev();
         // The kinds are checked one after another, with the most common kind first. Without `opaque`, the
         // compiler would reorder this chain into a search among the kinds.

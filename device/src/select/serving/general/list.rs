@@ -3,8 +3,8 @@
 //! Each block adds its items that are better than the splitter to its own list. Only the items within the
 //! splitter are sent to the leader, which ranks them.
 //!
-//! If the call sorts its output or asks for the k-th key, one block needs all items. The blocks then also
-//! send their lists to the leader.
+//! If the call sorts its output by key or by index, or asks for the k-th key, one block needs all items. The
+//! blocks then also send their lists to the leader.
 
 use super::super::JobOutcome;
 use super::super::keys::for_each_set_bit;
@@ -206,7 +206,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
                     | ItemSet::matching(&four_values, |value| value <= splitter.max).low_word();
                 last_loaded = slot;
             }
-            // Each four bits of a mask are `4 * THREADS` slots before the previous four.
+            // Bits 0 to 3 stand for the four slots from `last_loaded` on, bits 4 to 7 for the four slots that
+            // are `4 * THREADS` earlier, and so on.
             let slot_of = |bit: u32| last_loaded + bit - opaque(bit / 4) * (4 * THREADS + 4);
             let mut next_position = counts.listed_count.get_mut().fetch_add(0, better_mask.count_ones());
             for_each_set_bit(better_mask, |bit| {

@@ -93,7 +93,7 @@ pub(super) struct GeneralBoundMemory {
 /// Scratch space for sorting the selected items by key or by index.
 pub(super) struct GeneralSortMemory(pub(super) SharedRegion<u32>);
 
-// Evaluating the layout as a constant checks that it fits.
+// Evaluating the layout as a constant checks that it fits, for the largest block of 1,024 threads.
 // SAFETY: all zeros is a valid span, and none of the regions is accessed.
 const _: GeneralMemory = unsafe { GeneralMemory::from_spans(core::mem::zeroed(), 1024) };
 
@@ -129,6 +129,7 @@ impl GeneralMemory {
                 fine: ClusterSums::new(&mut arena, ServingMemory::FINE_BUCKETS_PER_COARSE),
             },
             bound: GeneralBoundMemory {
+                // Two key tests and the cutoff, with four words each.
                 cutoff: arena.alloc(12),
                 candidate_buckets: arena.alloc_cell(),
                 sample_histogram: arena.alloc(bound::SAMPLE_BUCKETS),
@@ -136,6 +137,7 @@ impl GeneralMemory {
             },
             // At most seven keys come before the aligned vectors, and at most seven after them.
             edge_keys: arena.alloc(16),
+            // The fields of a `FirstPassResult`, in three vectors.
             first_pass_result: arena.alloc(12),
             destination: arena.alloc(8),
             splitter_items: arena.alloc(ServingMemory::max_ranked_keys(threads)),

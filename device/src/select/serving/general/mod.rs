@@ -19,6 +19,8 @@
 //! | term | meaning |
 //! | --- | --- |
 //! | slot | a word of shared memory that holds one ordered key |
+//! | pass | one count of the keys, or of the candidates, in a histogram |
+//! | attempt | one try at sampling a bound and streaming the row with it |
 //! | splitter | the histogram bucket that contains the k-th key |
 //! | list | the array in shared memory in which a block collects its selected items |
 //! | window | the row without the keys at its two ends that an option forces into the result |
@@ -137,13 +139,13 @@ struct GeneralRow<'m, K, const THREADS: u32, const IN_CLUSTER: bool> {
     key: PhantomData<K>,
 }
 
-/// The number of samples that are tried before the kernel gives up on finding a bound. The attempt with this
-/// number, counted from 0, uses no bound, and rereads the row in every pass. With independent keys, about one
-/// sample in 10,000 fails.
+/// The number of samples that are tried before the kernel gives up on finding a bound. Attempts 0 and 1 each
+/// use a sample's bound. The last attempt, which has this number, uses no bound and rereads the row in every
+/// pass. With independent keys, about one sample in 10,000 fails.
 const MAX_SAMPLE_ATTEMPTS: u32 = 2;
-/// A special attempt number. If the sample of attempt 0 of a split row is
-/// [correlated](super::split::correlation), this attempt takes a new sample, and is then followed by attempt
-/// 1.
+/// The number of an extra attempt for a split row. If the sample of attempt 0 is
+/// [correlated](super::split::correlation), this attempt replaces attempt 0 with a new sample. If it fails
+/// too, attempt 1 follows.
 const RESAMPLE_ATTEMPT: u32 = MAX_SAMPLE_ATTEMPTS + 1;
 
 impl<'m, K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'m, K, THREADS, IN_CLUSTER> {

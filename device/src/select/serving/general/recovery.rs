@@ -2,8 +2,8 @@
 //! there are too many or the fast path has found a NaN.
 //!
 //! Recovery selects exactly, with a [`RunningTopK`]. It reads up to three sources in order, and so avoids
-//! having one block read the whole row. The *pieces* are the ranges of the row that a block has streamed, and
-//! a *plateau* is a frequent key just outside the bound.
+//! having one block read the whole row. A block's *part* of the row consists of *pieces*, the ranges that it
+//! has streamed. A *plateau* is a frequent key that just fails the bound.
 //!
 //! ```text
 //! BLOCK_PART     the block's own pieces of the row; the block then publishes at most k items
@@ -57,8 +57,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
     ///
     /// # Safety
     ///
-    /// All threads of the block must call this together. `state.recovery` must have been stored, followed by
-    /// a barrier.
+    /// The row must be split, and all threads of the block must call this together. `state.recovery` must
+    /// have been stored, followed by a barrier.
     #[inline(always)]
     pub(super) unsafe fn recover(
         &self,
@@ -99,7 +99,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
                     return GeneralItemList::without_work(JobOutcome::DONE);
                 }
             } else if (count == best.k) | (cutoff == Cutoff::ALL) {
-                // The selection is complete. The list takes each item's lower half, which is its preference.
+                // The selection is complete: it has `k` items, or the bound has excluded no key. The list
+                // takes each item's lower half, which is its preference.
                 strided(thread_index(), count, THREADS)
                     .for_each(|position| list.get_mut().store(position, items.load(position) as u32));
                 block::sync();
@@ -118,7 +119,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
     ///
     /// # Safety
     ///
-    /// All threads of the block must call this together.
+    /// The conditions of [`recover`](Self::recover) apply. Only the row's last block may read the slab, and
+    /// the ties of a plateau may be read only after the slab.
     #[inline(always)]
     unsafe fn select_from_source(
         &self,
@@ -152,6 +154,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
                 reloaded_row.load_slab_items(first, len, state)
             } else {
                 let RecoveryState { cutoff, pieces, .. } = state.recovery.load();
+                // `min_key` excludes the keys that are better than a plateau, which `best` already has from
+                // the slab.
                 let (indices, min_key) = if source == RecoverySource::PLATEAU_TIES {
                     let index =
                         |i: u32| if i < len { reloaded_row.preference().index_of(i) } else { u32::MAX };

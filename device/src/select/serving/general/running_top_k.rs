@@ -21,7 +21,8 @@ const MOVED_ITEMS_PER_THREAD: usize = 4;
 
 /// The `k` best items that a block has seen so far, in shared memory.
 pub(super) struct RunningTopK<'m, const THREADS: u32> {
-    /// The buffer `memory.items` must have space for more than `k` items.
+    /// The buffer of items and the histogram. The buffer `memory.items` must have space for more than `k`
+    /// items.
     pub(super) memory: &'m mut RecoveryMemory,
     /// The number of items to select, which must be at least 1.
     pub(super) k: u32,
@@ -61,11 +62,12 @@ impl<const THREADS: u32> RunningTopK<'_, THREADS> {
     ///
     /// # Safety
     ///
-    /// All threads of the block must call this together.
+    /// All threads of the block must call this together, and [`clear`](Self::clear) must have been called.
     #[inline(always)]
     pub(super) unsafe fn insert<const N: usize>(&mut self, mut items: [u64; N], is_last_batch: bool) -> u32 {
         let capacity = self.memory.items.get().len();
         loop {
+            // The items that do not fit are tried again after the buffer has been shrunk.
             items = self.append(items, capacity);
             block::sync();
             let count = self.memory.item_count.get().load(0);
@@ -131,7 +133,8 @@ impl<const THREADS: u32> RunningTopK<'_, THREADS> {
     ///
     /// # Safety
     ///
-    /// All threads of the block must call this together.
+    /// All threads of the block must call this together, after a barrier that follows the last write to the
+    /// buffer. The histogram must be zero, and `count` must be at least `k`.
     #[inline(always)]
     unsafe fn find_kth_limit(&mut self, count: u32) -> u64 {
         let RecoveryMemory { items, histogram, pass_result, .. } = &mut *self.memory;
@@ -140,6 +143,8 @@ impl<const THREADS: u32> RunningTopK<'_, THREADS> {
             // `opaque` keeps the compiler from unrolling the loop.
             shift = opaque(shift - RADIX.ilog2());
             for position in strided(thread_index(), count, THREADS) {
+                // `prefix` holds the digits found so far. An item with other leading digits gives `RADIX` or
+                // more.
                 let digit = items.get().load(position).wrapping_sub(prefix).wrapping_shr(shift);
                 if digit < RADIX.into() {
                     histogram.get_mut().add(digit as u32, 1);

@@ -1,8 +1,8 @@
 //! Samples the keys of a streamed row, so that a [bound](super::bound) can be estimated.
 //!
 //! All blocks of a row take the same sample, so they arrive at the same bound without communicating. A thread
-//! loads four keys in each *round*. Over all rounds, it keeps only the best key in each of the four
-//! positions, which are its *columns*. Dropping the other keys can only loosen the bound.
+//! loads four keys in each *round*. It keeps only four of all these keys, its *columns*: the best first key
+//! of any round, the best second key, and so on. Dropping the other keys can only loosen the bound.
 //!
 //! The sample affects only the running time and never the result, because the number of candidates reveals a
 //! bad bound.
@@ -61,7 +61,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
     }
 
     /// Takes the sample of this `attempt` again, but with each key replaced by its [`tie_break_value`] for
-    /// `tied_key`.
+    /// `tied_key`. This lets the search for the bound continue among sampled keys that all equal `tied_key`.
     #[inline(always)]
     pub(super) fn sample_ties(&self, step: u32, attempt: u32, tied_key: u32) -> GeneralSampleColumns {
         let preference = self.preference();
@@ -84,6 +84,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         let mut columns = GeneralSampleColumns::EMPTY;
         let mut first_round = 0;
         loop {
+            // The four keys of each round, and the position of the first of them. A round without keys has a
+            // position of at least `end`.
             let rounds: [_; ROUNDS_IN_FLIGHT] = from_fn(|i| {
                 let round = first_round + i as u32;
                 if i > 0 && !has_keys(round) {
@@ -125,8 +127,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         let window = self.window();
         let vectors = self.vectors();
         let order = &self.params.order;
-        // Adjacent keys may be correlated, so later attempts sample single keys instead of runs. Each attempt
-        // chooses different keys.
+        // Adjacent keys may be correlated, so later attempts sample single keys instead of runs. The
+        // attempt's number goes into the two highest bits of the hash's input, so each attempt chooses
+        // different keys.
         let takes_runs = attempt == 0 && vectors.count > 0;
         let end = if takes_runs {
             vectors.head_len + vectors.count * AlignedVectors::<K>::KEYS_PER_VECTOR

@@ -75,7 +75,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
     ///
     /// # Safety
     ///
-    /// All threads of the last block of a split row must call this.
+    /// All threads of the last block of a split row must call this, after [`publish_to_slab`], which clears
+    /// the histogram. `total` must not exceed the plan's `slab_capacity`.
     #[inline(always)]
     unsafe fn load_slab_candidates(
         &self,

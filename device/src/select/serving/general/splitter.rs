@@ -118,8 +118,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
     /// Narrows `splitter` until it has few enough items for the leader to rank. `pass` is the number of
     /// passes that have already run.
     ///
-    /// If `pass` is 0, no slot may hold a value below `splitter.min`. Keys that are reread from global memory
-    /// may be below it.
+    /// If `pass` is 0, no slot may hold a value below `splitter.min`, because that value would not be
+    /// counted. Keys that are reread from global memory may be below it.
     ///
     /// # Safety
     ///
@@ -166,6 +166,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
             });
             self.rematerialize().build_coarse_histogram(counts);
             let is_found = self.rematerialize().narrow_to_bucket(&mut splitter, &buckets, counts, sums);
+            // If the splitter is the first bucket, extend it to the keys below the range, which it has
+            // counted.
             if counts_better_keys && splitter.min == pass_min {
                 splitter.min = 0;
             }
@@ -334,8 +336,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         slot_region: ReadOnlyShared<u32>,
     ) -> BiasedMinMax {
         let GeneralSplitter { min, max, .. } = *splitter;
-        // Track the smallest distance from each end of the splitter. For a value outside the splitter, both
-        // distances exceed the splitter's width or wrap around, so no comparison with the ends is needed.
+        // Track the smallest distances `[value - min, max - value]` from the two ends of the splitter. For a
+        // value outside the splitter, both distances exceed the splitter's width or wrap around, so no
+        // comparison with the ends is needed.
         let mut distances = [u32::MAX; 2];
         let mut add = |value: u32| {
             distances =

@@ -106,6 +106,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         let order = &self.params.order;
         let vectors = self.vectors();
         KeyTest::for_max_key::<K>(cutoff.ordered, order).store(words, TEST_WITH_TIES_OFFSET);
+        // The `[first, count]` of the vectors whose ties are kept. Unless the cutoff limits the ties, that is
+        // all vectors.
         let mut vectors_with_ties = [0, u32::MAX];
         if cutoff.preference != u32::MAX {
             // Only some ties pass. Store a test without ties, and find the range of vectors whose ties are
@@ -167,7 +169,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         let Vec16([.., ties_start, ties_len]) = cutoff_words.load16(CUTOFF_OFFSET);
         let writer = CandidateWriter::new(plan, &bound.candidate_buckets, slot_region, counts);
         let has_mask = self.has_mask();
-        // From one key to the next, the preference either rises or falls by one.
+        // From one key to the next, the preference either rises or falls by one, so `preference_step` is 1 or
+        // a wrapped −1. `first_preference` belongs to this lane's first key in the row's first chunk.
         let [first_preference, next_preference, ..] =
             self.preference().for_four_indices(vectors.head_len + lane() * keys_per_vector);
         let preference_step = opaque(next_preference.wrapping_sub(first_preference));

@@ -1,4 +1,7 @@
 //! Writes a block's list of selected items to the output row.
+//!
+//! One warp calls `prepare_write` while the others start loading keys. After the selection, `write` ranks the
+//! splitter's items, sorts the list if the call asks for that, and writes it.
 
 use super::super::memory::GroupExchange;
 use super::super::rank::for_each_winner;
@@ -28,16 +31,16 @@ const OUTPUT_OFFSET: u32 = 4;
 #[derive(Clone, Copy)]
 struct SplitterWinner {
     /// The item's position in the output row.
-    slot: u32,
+    position: u32,
     preference: u32,
 }
 
 impl SplitterWinner {
-    const NONE: Self = Self { slot: u32::MAX, preference: 0 };
+    const NONE: Self = Self { position: u32::MAX, preference: 0 };
 
     #[inline(always)]
     fn is_some(self) -> bool {
-        self.slot != Self::NONE.slot
+        self.position != Self::NONE.position
     }
 }
 
@@ -150,11 +153,12 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
     ) {
         let mut winner = SplitterWinner::NONE;
         for_each_winner::<THREADS>(memory.splitter_items.get(), splitter_count, needed, |item| {
-            winner = SplitterWinner { slot: part.len + item.rank, preference: item.preference };
+            winner = SplitterWinner { position: part.len + item.rank, preference: item.preference };
         });
+        // Unless each thread can write its winner straight to the output, add the winners to the list.
         if !self.destination(part.total, &memory.destination).writes_directly {
             if winner.is_some() {
-                memory.list.get_mut().store(winner.slot, winner.preference);
+                memory.list.get_mut().store(winner.position, winner.preference);
             }
             winner = SplitterWinner::NONE;
             part.len = if self.gathers_in_leader() { part.total } else { part.len + needed };
@@ -282,8 +286,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         // written.
         let [winner_entry] =
             if winner.is_some() { map.load_entries([index_of(winner.preference)]) } else { [0] };
-        // The warps take the items in reverse warp order, because the first warps are busy ranking the
-        // splitter's items.
+        // The XOR reverses the order of the warps, and keeps the order of the lanes. The last warps take the
+        // first items, because the first warps are busy ranking the splitter's items.
         let first = thread_index() ^ (THREADS - WARP_SIZE);
         for batch_start in strided(first, part.len, N as u32 * THREADS) {
             // Positions past the end load the last item again. This avoids a branch, so all loads are in
@@ -304,10 +308,10 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         }
         if winner.is_some() {
             let index = index_of(winner.preference);
-            indices.store(winner.slot.into(), map.translate(index, winner_entry));
+            indices.store(winner.position.into(), map.translate(index, winner_entry));
             if writes_keys {
                 let ([key], keys_out) = self.rematerialize().load_keys_with_output_row([index]);
-                keys_out.store(winner.slot.into(), key);
+                keys_out.store(winner.position.into(), key);
             }
         }
     }

@@ -14,10 +14,10 @@
 //! ```
 //!
 //! **Overlays.** A block runs only one phase at a time: the pass over the row lengths, or one of the paths.
-//! Each phase therefore has its own layout for the overlaid parts. A phase that follows another must pass a
-//! block barrier before it writes to those parts, and a path must pass a group barrier before it leaves a row
-//! to another path. A region that is written before these barriers, or that another path reads, belongs in
-//! [`ServingBlockMemory`].
+//! Each phase therefore has its own layout for the overlaid parts. Two barriers keep the layouts apart. A
+//! phase that follows another must pass a block barrier before it writes to the overlaid parts. A path must
+//! pass a group barrier before it leaves a row to another path. A region that is written before these
+//! barriers, or that another path reads, belongs in [`ServingBlockMemory`].
 //!
 //! A [`SharedArena`] allocates regions that do not overlap. Each layout is also evaluated as a constant, so a
 //! layout that does not fit its arena fails to compile. Regions whose position or size depends on the call
@@ -48,8 +48,12 @@ pub(super) struct SharedArena {
 }
 
 impl SharedArena {
+    /// Scratch space for block-wide reductions, sized for the largest block of 1,024 threads.
     const SCRATCH: Self = Self { start: 0, end: OutputTeam::<1024, false>::SCRATCH_BYTES };
+    /// The arena of [`ServingBlockMemory`]. Its end is chosen so that these regions and those of each path
+    /// fit, which is checked at compile time.
     const PERSISTENT: Self = Self { start: Self::SCRATCH.end, end: 1792 };
+    /// The arena that each path, and the pass over the row lengths, lays out in its own way.
     pub(super) const PER_PATH: Self =
         Self { start: Self::PERSISTENT.end, end: ServingMemory::HISTOGRAM_OFFSET };
 
@@ -80,10 +84,10 @@ impl SharedArena {
         SharedRegion::new(self.end, len)
     }
 
-    /// Returns one region that covers all words that were [allocated from the end](Self::alloc_from_end) of
-    /// [`PER_PATH`](Self::PER_PATH), and the first `buckets` words of the histogram that follows them. The
-    /// region is aligned to 16 bytes, so that a single loop of vector stores can clear the counters and the
-    /// histogram.
+    /// Returns one region that covers the arena's *tail* and the first `buckets` words of the histogram,
+    /// which follows the tail. The tail is all words that were [allocated from the
+    /// end](Self::alloc_from_end), and the arena must be [`PER_PATH`](Self::PER_PATH). The region is aligned
+    /// to 16 bytes, so that a single loop of vector stores can clear the counters and the histogram.
     ///
     /// # Safety
     ///
@@ -119,6 +123,7 @@ pub(super) const unsafe fn region<T: Scalar>(span: SmemSpan<T>) -> SharedRegion<
 
 /// A value that can be stored in a [`SharedCell`], for other threads or for a later step to read.
 pub(super) trait SharedCellValue {
+    /// The size of the stored value, in 32-bit words.
     const WORDS: u32;
     fn store(self, words: Shared<u32>);
     fn load(words: ReadOnlyShared<u32>) -> Self;
@@ -154,9 +159,10 @@ pub(super) struct ServingBlockMemory {
     pub(super) exchange: GroupExchange,
     pub(super) jobs: JobQueue,
     pub(super) split: SplitRowState,
-    /// This is not overlaid, because the general path writes it before its first barrier.
+    /// The general path's description of its row. It is not overlaid, because the general path writes it
+    /// before its first barrier.
     pub(super) general_header: GeneralRowHeader,
-    /// The fast path stores these arguments for the sort that follows it.
+    /// The arguments that the fast path stores for the sort that follows it.
     pub(super) sort_arguments: FastSortArguments,
 }
 
@@ -207,8 +213,9 @@ pub(super) struct GroupExchange {
 }
 
 impl GroupExchange {
-    /// Returns the block as an [`OutputTeam`]. This borrows `self` mutably because the team's operations
-    /// overwrite `warp_min_max` and `group_min_max`.
+    /// Returns the block as an [`OutputTeam`], which provides block-wide operations such as a prefix sum.
+    /// This borrows `self` mutably because the team's operations overwrite `warp_min_max` and
+    /// `group_min_max`.
     ///
     /// # Safety
     ///
@@ -239,9 +246,10 @@ pub(super) struct SplitRowState {
     pub(super) slab_index: SharedRegion<u32>,
     /// The offset of the row's slab from the start of all slabs, in entries.
     pub(super) slab_offset: SharedRegion<u32>,
-    /// Which of the slab's two counter sets this launch uses.
+    /// Which of the slab's two [sets of counters](super::split) this launch uses: 0 or 1.
     pub(super) counter_set: SharedRegion<u32>,
-    /// Stored only if the block cannot finish its part in the normal way.
+    /// The state from which the block recovers. It is stored only if the block cannot publish its candidates,
+    /// or is the last block and cannot load the slab's candidates.
     pub(super) recovery: SharedCell<RecoveryState>,
 }
 

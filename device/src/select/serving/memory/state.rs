@@ -12,6 +12,7 @@ use crate::stages::cutoff::Cutoff;
 /// [split](super::super::split) row.
 #[derive(Clone, Copy)]
 pub(in super::super) struct RowReader {
+    /// This block's index among the `block_count` blocks that read the row.
     pub(in super::super) rank: u32,
     pub(in super::super) block_count: u32,
 }
@@ -55,8 +56,8 @@ impl SharedCellValue for RowJob {
 /// them are candidates. The general path uses this record to redo the block's selection exactly.
 #[derive(Clone, Copy)]
 pub(in super::super) struct RecoveryState {
-    /// The bound. Each block that needs no recovery passes on all of its items that are at least as good as
-    /// this.
+    /// The row's bound. Each block that needs no recovery writes all of its items that pass this bound to the
+    /// slab.
     pub(in super::super) cutoff: Cutoff<u32>,
     /// Whether the best key that fails the cutoff is a plateau, a key that occurs many times. If there are
     /// fewer than `k` candidates, keys from the plateau make up the difference.
@@ -64,8 +65,8 @@ pub(in super::super) struct RecoveryState {
     pub(in super::super) pieces: PieceLayout,
 }
 
-/// How the keys of a split row are divided into *pieces* of equal length. In each *round*, every block of the
-/// row reads one piece.
+/// How the keys of a split row are divided into *pieces*, which are ranges of equal length. In each *round*,
+/// every block of the row reads one piece.
 #[derive(Clone, Copy)]
 pub(in super::super) struct PieceLayout {
     /// The index at which the first piece begins. It is a wrapped negative number if the piece begins at an
@@ -77,7 +78,7 @@ pub(in super::super) struct PieceLayout {
     /// [chunks](super::super::ring).
     pub(in super::super) piece_shift: u32,
     /// The number of rounds after which the [assignment](super::super::split::piece_in_round) of pieces to
-    /// blocks repeats.
+    /// blocks repeats, or `u32::MAX` if it never does.
     pub(in super::super) period: u32,
 }
 
@@ -170,7 +171,8 @@ impl SharedCellValue for GatheredCounts {
 /// The arguments of the fast path's sort. The kernel has several inlined copies of the fast path, which share
 /// one copy of the sort. They pass the arguments in shared memory, because no registers are free.
 pub(in super::super) struct FastSortArguments {
-    /// The fast path for long rows also reloads this header, so that the row need not stay in registers.
+    /// The row whose items are sorted. The fast path for long rows also reloads its row from here, even if
+    /// the call does not sort, so that the row need not stay in registers.
     pub(in super::super) row_header: SharedCell<FastRowHeader>,
     pub(in super::super) gathered_counts: SharedCell<GatheredCounts>,
 }

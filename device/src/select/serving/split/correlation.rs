@@ -37,11 +37,12 @@ pub(in super::super) unsafe fn is_sample_correlated(
     runs: u32,
     sum: &mut SharedRegion<u32>,
 ) -> bool {
-    // Each of the warp's four runs is summed in its own byte.
+    // Sum `passing` over the lanes of each run. A warp has four runs, and each uses its own byte of the sum.
     let shift = lane() / LANES_PER_RUN * 8;
     let passing_in_run = warp::reduce_add(warp::FULL_MASK, passing << shift) >> shift & 0xff;
-    // Add `passing` to the count of columns, and `passing * (passing_in_run - 1)` to the count of pairs. The
-    // index is 0, in a disguise that keeps the assembler from first summing over the lanes.
+    // One atomic adds `passing` to the count of columns, and `passing * (passing_in_run - 1)` to the count of
+    // pairs. With a constant index of 0, the assembler would first sum over the lanes, so the index is
+    // `non_uniform_zero()`.
     if passing != 0 {
         sum.get_mut().add(non_uniform_zero(), passing * (passing_in_run + ((1 << PAIR_COUNT_BITS) - 1)));
     }

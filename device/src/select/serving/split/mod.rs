@@ -1,6 +1,6 @@
-//! A *split* row is shared by several blocks that are not a cluster. The blocks read interleaved *pieces* of
-//! the row, and put their candidates into the row's *slab*, a part of the workspace. The block that finishes
-//! last selects from the slab, so no block waits for another.
+//! A *split* row is shared by several blocks that are not a cluster. The blocks read interleaved ranges of
+//! the row, its *pieces*, and put their candidates into the row's *slab*, a part of the workspace. The block
+//! that finishes last selects from the slab, so no block waits for another.
 //!
 //! When the last block selects, the other blocks have already finished. If the bound turns out to be bad, the
 //! last block would therefore have to reread the row alone. Two measures make that rare:
@@ -39,13 +39,16 @@ const FINISHED_BLOCKS_WORD: u64 = 1;
 /// What one candidate adds to [`FINISHED_BLOCKS_WORD`]. It exceeds any number of blocks, so the two counts
 /// stay separate.
 const CANDIDATE_INCREMENT: u32 = ServingPlan::MAX_PARTS_PER_ROW + 1;
-/// If many keys tie with the k-th key, the last block searches the row for the ties that it needs. It starts
-/// at the end that the tie-break prefers. This is the number of keys per thread within which the blocks
-/// expect to find those ties, and after which a recovery stops searching.
+/// The length of the last block's search for ties, in keys per thread.
+///
+/// If many keys tie with the k-th key, the last block searches the row for the ties that it needs, starting
+/// at the end that the tie-break prefers. The blocks first check with a sample that this many keys contain
+/// enough ties. A recovery stops searching after this many keys.
 pub(super) const TIE_SEARCH_KEYS_PER_THREAD: u32 = 48;
 
 /// The candidate count that a recovering block reports. No block's shared memory holds that many, so the last
-/// block then recovers too.
+/// block then recovers too. The count is still small enough that [`FINISHED_BLOCKS_WORD`] does not overflow
+/// if all blocks report it.
 pub(super) const TOO_MANY_CANDIDATES: u32 = u32::MAX / CANDIDATE_INCREMENT / CANDIDATE_INCREMENT;
 /// What [`publish_to_slab`] returns in all blocks but the last.
 pub(super) const NOT_LAST_BLOCK: u32 = u32::MAX;
@@ -76,8 +79,9 @@ pub(super) fn unpack_entry(entry: u64) -> (u32, u32, bool) {
 /// keys cannot put all the best keys into one block.
 #[inline(always)]
 pub(super) fn piece_in_round(RowReader { rank, block_count }: RowReader, seed: u32) -> u32 {
+    // The multiplier is a prime near 2^32 divided by the golden ratio, as in Fibonacci hashing.
     let piece = rank + hash_to_range(seed.wrapping_mul(0x9E37_79B1), block_count);
-    // This is `piece % block_count`, without a division.
+    // This is `piece % block_count` without a division, because `piece` is below `2 * block_count`.
     piece.min(piece.wrapping_sub(block_count))
 }
 
@@ -92,7 +96,7 @@ pub(super) fn piece_in_round(RowReader { rank, block_count }: RowReader, seed: u
 /// In a divided launch, exactly one warp of each block must call this, once. A barrier must follow.
 #[inline(always)]
 pub(super) unsafe fn choose_counter_set(params: &ServingParams, state: &mut SplitRowState) {
-    // Block 0 adds whatever the other blocks leave of the total.
+    // Every other block adds 1, and block 0 adds the rest of `MAX_DIVIDED_BLOCKS`.
     let amount = if thread::block_index() == 0 {
         ServingPlan::MAX_DIVIDED_BLOCKS + 1 - thread::block_count()
     } else {
@@ -120,6 +124,7 @@ pub(super) unsafe fn choose_counter_set(params: &ServingParams, state: &mut Spli
 /// The launch must have counters for `slab`, and `counter_set` must be 0 or 1.
 #[inline(always)]
 unsafe fn slab_counters(params: &ServingParams, slab: u32, counter_set: u32) -> Global<u32> {
+    // The counters of the earlier slabs take `counter_bytes(slab)`, and a counter set takes 8 bytes.
     Global::new(
         params.exchange.counters + ServingPlan::counter_bytes(slab.into()) + 8 * u64::from(counter_set),
         2,
@@ -216,6 +221,7 @@ pub(super) unsafe fn publish_to_slab<const THREADS: u32>(
     counts.clear::<THREADS>();
     warp::sync(warp::FULL_MASK);
     if thread_index() == 0 {
+        // The 1 counts this block as finished.
         let report = reported_count * CANDIDATE_INCREMENT + 1;
         // The two fences make every block's entries visible to the last block.
         fence::device();

@@ -74,6 +74,7 @@ impl SelectionBitmap {
             });
             self.word_prefix.store16(first_word, Vec16(prefixes));
             let chunk_total = warp::shuffle(warp::FULL_MASK, inclusive_sum, WARP_SIZE - 1);
+            // Lane `i` updates the prefix of chunk `i`, which includes this chunk if it comes later.
             self.chunk_prefix.add(lane(), if lane() > chunk { chunk_total } else { 0 });
         }
     }
@@ -216,7 +217,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
                     }
                 }
             } else if (index as i32) < first_index as i32 {
-                // The comparison above is signed, because `first_index` can be a wrapped negative number.
+                // The winner belongs to a block of lower rank. The comparison is signed, because
+                // `first_index` can be a wrapped negative number.
                 counts.winners_in_earlier_blocks.get_mut().add(0, 1);
             }
         });

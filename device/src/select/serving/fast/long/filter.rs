@@ -6,11 +6,13 @@ use crate::arch::shared::Shared;
 use crate::primitives::region::ReadOnlyShared;
 use crate::select::serving::memory::SharedCellValue;
 
+/// The number of buckets in the histograms of a long row's sample and candidates.
 pub(super) const BUCKETS: u32 = 256;
 
 pub(super) type LongRowBuckets = buckets::FastBuckets<BUCKETS>;
 
-/// A normalised key that has passed the bound, with its index.
+/// A normalised key that has passed the bound, with its index. As a `u64`, it has the key in the lower half
+/// and the index in the upper half.
 #[derive(Clone, Copy)]
 pub(super) struct LongRowCandidate {
     pub(super) key: f32,
@@ -48,6 +50,7 @@ impl LongRowFilter {
     #[inline(always)]
     pub(super) fn new(bound: f32, buckets: LongRowBuckets) -> Self {
         let bound = if bound > f32::MIN { bound } else { f32::MIN };
+        // Unlike `-bound`, the subtraction never gives −0.
         Self { negated_bound: 0.0 - bound, buckets, is_usable: true, keys_were_replaced: false }
     }
 
@@ -74,6 +77,7 @@ impl SharedCellValue for LongRowFilter {
         Self {
             negated_bound: f32::from_bits(negated_bound_bits),
             buckets,
+            // Only a usable filter is ever narrowed, so the state is 0, 1 or 3.
             is_usable: state != 0,
             keys_were_replaced: state > 1,
         }

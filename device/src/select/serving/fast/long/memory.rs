@@ -11,9 +11,9 @@
 //! index order by bitmap     bitmap_word_prefix                  bitmap
 //! index order by sorting    sort_memory                         sort_memory
 //! ```
+//!
 //! The *rings* are the buffers into which the row is copied. The last two steps are alternative ways to put
 //! the selected items in [index order](super::ascending).
-//!
 //!
 //! The bitmap is written while the candidates are still being read, so a block can use it only if it has at
 //! most `candidate_capacity` candidates.
@@ -31,6 +31,7 @@ use cluster_topk_abi::params::{FastPathParams, LongRowSpans, ServingParams};
 use cluster_topk_abi::policy::ServingMemory;
 use core::hint::select_unpredictable;
 
+/// The regions of shared memory that the fast path uses for a long row.
 pub(super) struct LongRowMemory {
     pub(super) bound: LongRowBoundMemory,
     pub(super) counts: LongRowCounts,
@@ -116,6 +117,7 @@ impl LongRowMemory {
     /// The conditions of [`new`](Self::new) apply, and `spans` must be the spans of the current call.
     #[inline(always)]
     const unsafe fn from_spans(spans: LongRowSpans) -> Self {
+        // The space for the histogram is divided into four arrays of `BUCKETS` words. This returns array `i`.
         const fn histogram_region(i: u32) -> SharedRegion<u32> {
             assert!((i + 1) * BUCKETS <= FastPathParams::BUCKETS, "the histograms do not fit their arena");
             // SAFETY: every plan has space for `FastPathParams::BUCKETS` buckets, and each `i` is used only
@@ -195,8 +197,9 @@ impl LongRowCounts {
     pub(super) unsafe fn reserve(&mut self, count: u32) -> u32 {
         let inclusive_sum = warp_inclusive_sum(count);
         // Only the last lane adds to the counter. In that lane `lanes_after` is 0, so it also serves as the
-        // counter's index. `opaque` hides that the index is constant. Even so, the assembler emits its own
-        // scan for the case that all lanes reach the atomic, and a vote that skips this scan.
+        // counter's index. `opaque` hides that the index is constant, because the assembler sums over the
+        // lanes before an atomic with a constant address. Even so, it emits that sum for the case that all
+        // lanes reach the atomic, together with a vote that skips the sum.
         let lanes_after = opaque(WARP_SIZE - 1 - lane());
         let warp_first_slot = if lanes_after == 0 {
             self.candidate_count.get_mut().fetch_add(opaque(lanes_after), inclusive_sum)

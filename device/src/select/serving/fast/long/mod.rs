@@ -28,6 +28,7 @@
 //! | splitter | the histogram bucket that contains the k-th key |
 //! | winners | the candidates in the splitter that are selected |
 //! | filter | the bound, together with the buckets in which the candidates are counted |
+//! | pass | one count of the candidates in a histogram, by streaming the row or by recounting the slots |
 //! | slots | the array in shared memory that holds a block's candidates |
 //! | column | the best of several keys that one thread has sampled; see [`sample`] |
 //! | plateau | a key that occurs so often that its ties would not fit in the slots |
@@ -232,8 +233,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         let mut pass = 0;
         let mut should_stream = true;
         loop {
-            // No limit is needed for candidates from the slab or from an earlier pass, because they are known
-            // to fit.
+            // The number of candidates that a block was able to store. No limit is needed for candidates from
+            // the slab or from an earlier pass, because they are known to fit.
             let mut capacity = u32::MAX;
             if should_stream {
                 self.collect_candidates(&memory.bound.filter, &mut memory.slots, &mut memory.counts);

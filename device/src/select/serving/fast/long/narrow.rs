@@ -54,6 +54,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         }
         let BiasedMinMax { min, biased_max } = self.group().reduce_min_max(extremes, exchange);
         let are_tied = min == biased_max;
+        // The negated preferences that replace tied keys range from minus the row's length to 0.
         let [min_key, max_key] = if are_tied {
             [-(self.row.len as f32), 0.0]
         } else {

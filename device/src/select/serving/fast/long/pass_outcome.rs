@@ -1,5 +1,7 @@
-//! Finds the splitter in the histogram of the candidates, and decides what to do after each pass. One warp of
-//! each block makes the decision. All blocks of a cluster read the same counts, so they decide the same way.
+//! Finds the splitter in the histogram of the candidates, and decides what to do after each *pass*. A pass
+//! counts the candidates, either while it streams the row or while it [narrows](super::narrow) the splitter.
+//! One warp of each block makes the decision. All blocks of a cluster read the same counts, so they decide
+//! the same way.
 
 use super::LongRow;
 use super::filter::{BUCKETS, LongRowFilter};
@@ -52,7 +54,8 @@ pub(super) struct LongRowSplitter {
     pub(super) bucket: u32,
     /// The number of candidates in the bucket, over the whole group.
     pub(super) count: u32,
-    /// The number of the bucket's candidates that are selected.
+    /// The number of the bucket's candidates that are selected. After a pass that has found fewer than `k`
+    /// candidates, it is the number that are lacking.
     pub(super) needed: u32,
     /// The number of candidates in better buckets, over the blocks of lower rank.
     pub(super) better_in_earlier_blocks: u32,
@@ -196,14 +199,15 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         peer_counters
     }
 
-    /// Returns how many candidates the blocks of lower rank have in buckets better than `bucket`, and in
-    /// `bucket` itself. `counts` is the sum of those blocks' histograms.
+    /// Returns two counts of the candidates in the blocks of lower rank: those in buckets better than
+    /// `bucket`, and those in `bucket` itself. `counts` is the sum of those blocks' histograms.
     ///
     /// # Safety
     ///
     /// All lanes of a warp must call this together, after [`sum_cluster_counts`](Self::sum_cluster_counts).
     #[inline(always)]
     unsafe fn counts_in_earlier_blocks(bucket: u32, counts: ReadOnlyShared<u32>) -> [u32; 2] {
+        // Each lane takes eight adjacent buckets.
         let first = lane() * (BUCKETS / WARP_SIZE);
         let vectors = [0, 4].map(|offset| counts.load16(first + offset).0);
         let better_buckets = bucket.saturating_sub(first) as usize;
@@ -211,8 +215,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         [warp::reduce_add(warp::FULL_MASK, better), counts.load(bucket % BUCKETS)]
     }
 
-    /// Decides how to continue after a pass that did not give a splitter that can be ranked. If the row is to
-    /// be streamed again, this also stores the new filter.
+    /// Decides how to continue after a pass that did not give a splitter that can be ranked. `has_overflowed`
+    /// says whether any block had more candidates than it could store. If the row is to be streamed again,
+    /// this also stores the new filter.
     ///
     /// # Safety
     ///

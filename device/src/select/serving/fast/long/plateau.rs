@@ -59,9 +59,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         let summary = bound.sample_summary.load();
         let [first_in_bucket, second_in_bucket] =
             columns.map(|key| summary.buckets().bucket_of(key) == bucket.index);
-        // Each lane that has a column in the bucket proposes that column's key. A warp votes for the proposal
-        // of its highest proposing lane, if the lanes with that key number at least two, and more than half
-        // as many as the proposing lanes. The best key with a vote is the plateau.
+        // Each lane that has a column in the bucket proposes that column's key. A warp then counts the lanes
+        // that have the same key as its highest proposing lane. It votes for that key if the count is at
+        // least two, and exceeds half the number of proposing lanes. The best key with a vote is the plateau.
         let proposal = key_to_item_value(if first_in_bucket { columns[0] } else { columns[1] });
         let proposing_lanes = warp::ballot(warp::FULL_MASK, first_in_bucket | second_in_bucket);
         let last_proposal =
@@ -206,6 +206,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             let tie_mask = (0..KEYS_PER_THREAD).fold(0, |tie_mask, i| tie_mask | u32::from(is_tie(i)) << i);
 
             let (earlier_ties, block_ties) = exchange.team::<THREADS>().exclusive_sum(tie_mask.count_ones());
+            // The rank of the warp's first tie. A warp whose ties are all past `max_ties` skips the loop.
             let mut next_rank = found_ties + warp::shuffle(warp::FULL_MASK, earlier_ties, 0);
             // The opaque value keeps the compiler from unrolling the loop.
             for i in strided(0, opaque(if next_rank < max_ties { KEYS_PER_THREAD as u32 } else { 0 }), 1) {

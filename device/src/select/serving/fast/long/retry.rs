@@ -142,8 +142,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     }
 }
 
-/// Returns the `[min, max]` of a narrower range for the sample's histogram. It extends from just below the
-/// key at twice the bound's rank to just above the key at an eighth of that rank.
+/// Returns the `[min, max]` of a narrower range for the sample's histogram. For example, if the bound is the
+/// 80th best sampled key, the range extends from just below the 160th to just above the 11th best. Those are
+/// twice the bound's rank, and an eighth of it plus one.
 ///
 /// # Safety
 ///

@@ -4,9 +4,11 @@
 //!
 //! In each *round*, a thread loads four adjacent keys. The first two belong to the thread's first *column*,
 //! and the other two to its second. Only the best key of each column, over all rounds, is counted in the
-//! sample's histogram. For independent keys, dropping the others hardly loosens the bound. If adjacent keys
-//! are correlated, the sample is less reliable, but then counting only one key of each pair doubles the
-//! safety margin.
+//! sample's histogram. The bound is the counted key of a certain [rank](rank_with_margin).
+//!
+//! If the keys are independent, two very good keys rarely share a column, so dropping the other keys hardly
+//! loosens the bound. If adjacent keys are correlated, the sample is less reliable. But good keys then come
+//! in pairs of which only one is counted, which doubles the safety margin.
 
 use super::super::buckets::ROUNDING_BIAS;
 use super::super::row::F32_ORDER;
@@ -45,6 +47,8 @@ pub(super) struct LongRowSample {
     rounds: [SampleRound; ROUNDS_IN_FLIGHT],
 }
 
+/// The four keys that a thread samples in one round. They are invalid if they would be past the end of the
+/// row.
 #[derive(Clone, Copy)]
 struct SampleRound {
     keys: Vec16,
@@ -54,6 +58,7 @@ struct SampleRound {
 /// The values that, together with the sample's histogram, determine the bound.
 #[derive(Clone, Copy)]
 pub(super) struct SampleSummary {
+    /// The sample's histogram covers the keys from `min` to `max`.
     pub(super) min: f32,
     pub(super) max: f32,
     /// The expected number of the row's `k` best keys that are in the sample.
@@ -86,7 +91,8 @@ impl SharedCellValue for SampleSummary {
 /// four standard deviations, plus 5.
 #[inline(always)]
 pub(super) fn rank_with_margin(mean: f32) -> u32 {
-    // Halving the exponent gives a square root that is at most 6 % too large.
+    // Averaging the bits of `mean` and of 1.0 halves the exponent, which gives a square root that is at most
+    // about 6 % too large.
     let root = f32::from_bits((mean.to_bits() + 1f32.to_bits()) >> 1);
     // Adding `ROUNDING_BIAS` rounds the sum to an integer in the low bits.
     multiply_add(root, 4.0, mean + (5.0 + ROUNDING_BIAS)).to_bits() - ROUNDING_BIAS.to_bits()
@@ -115,6 +121,7 @@ impl SampleSummary {
     ) -> (LongRowFilter, HistogramBucket) {
         let bucket = find_bucket_of_rank::<8>(histogram.get(), rank);
         let bound = self.buckets().lower_edge(bucket.index);
+        // The lower edge of the last bucket is −∞, which cannot be the end of a range of buckets.
         let min_candidate = if bucket.index < BUCKETS - 1 { bound } else { self.min };
         // A sparse sample may miss all of the `k` best keys. If it is expected to contain fewer than 16 of
         // them, the candidates' buckets therefore extend above its maximum, to up to four times the sampled
@@ -135,15 +142,18 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         self.row.end_position() & !3
     }
 
+    /// Returns whether `round` starts inside the row. A round covers `4 * THREADS * step` positions.
     #[inline(always)]
     fn has_round(&self, round: u32, step: u32) -> bool {
         round * 4 * THREADS * step < self.sample_end_position()
     }
 
+    /// Starts loading this thread's four keys of `round`.
     #[inline(always)]
     fn load_round(&self, round: u32, step: u32) -> SampleRound {
         // The sample consists of runs of adjacent keys, and a hash chooses one out of every `step` runs. A
-        // thread computes one hash, and derives the hash of each round from it with a multiplication.
+        // thread computes one hash, and derives the hash of each round from it with a multiplication. The
+        // constant is even, so the factor is odd, and the product loses no bits of the hash.
         let run_in_round = thread::index() / (KEYS_PER_RUN / 4);
         let hash = hash_u32(!run_in_round).wrapping_mul(round.wrapping_mul(0x3C6E_F372).wrapping_add(1));
         let run = (round * (4 * THREADS / KEYS_PER_RUN) + run_in_round) * step + hash_to_range(hash, step);
@@ -166,6 +176,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         } else {
             long_params.sample_step
         };
+        // Limit the step so that round 0 fits in the row.
         planned_step.min(self.row.end_position() / (4 * THREADS))
     }
 

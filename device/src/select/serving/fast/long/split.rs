@@ -64,7 +64,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             [candidate_count; 2],
             |slot| candidates.get().load(slot),
         );
-        // `NOT_LAST_BLOCK` exceeds any capacity, so this one comparison covers both cases.
+        // `NOT_LAST_BLOCK` exceeds any capacity. One comparison therefore detects both that this is not the
+        // last block, and that the candidates do not fit.
         if total_count > params.plan.slab_capacity {
             return if total_count == NOT_LAST_BLOCK {
                 CandidateLocation::LeftToLastBlock
@@ -122,7 +123,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     ///
     /// # Safety
     ///
-    /// All threads of the last block of a split row must call this.
+    /// All threads of the last block of a split row must call this, after [`publish_to_slab`], which clears
+    /// `counts`. `total_count` must not exceed the plan's `slab_capacity`.
     #[inline(always)]
     unsafe fn load_slab_candidates(
         &self,

@@ -1,8 +1,8 @@
 //! Streams a long row through the [rings](crate::select::serving::ring), and collects its candidates.
 //!
 //! A warp reads one *chunk* of 2 KiB at a time. Each block of a cluster reads a contiguous part of the row,
-//! so that it can put its own items in index order. The blocks of a split row read interleaved *pieces*
-//! instead, so that a run of good keys does not overflow the slots of one block.
+//! so that it can put its own items in index order. The blocks of a split row instead read interleaved
+//! *pieces* of a few chunks, so that a stretch of good keys does not overflow the slots of one block.
 //!
 //! A lane's *pass mask* has one bit for each of its keys in a chunk, which is set if the key passes the
 //! bound.
@@ -29,7 +29,8 @@ use crate::select::serving::{lane, thread_index};
 use cluster_topk_abi::params::{FastPathFlags, LongRowParams, ServingPlan};
 use core::array::from_fn;
 
-/// The chunks that a warp reads. `first`, `stride` and `end` are measured in vectors of the row.
+/// The chunks that a warp reads. They start at the vectors `first`, `first + stride` and so on, up to vector
+/// `end`.
 struct WarpChunks {
     first: u32,
     stride: u32,
@@ -41,6 +42,7 @@ struct WarpChunks {
 /// A lane's keys of one chunk, after they have been compared with the bound.
 struct FilteredChunk {
     pass_mask: u32,
+    /// The ring buffer that holds the chunk, starting at the lane's first vector.
     buffer: Shared<u32>,
     /// The index of the lane's first key in the chunk.
     first_index: u32,
@@ -175,8 +177,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     }
 
     /// Starts copying the chunk at vector `chunk_start` to `buffer`, unless it starts at or after vector
-    /// `end`. If `is_whole` is false, any vector that may not be read whole is replaced with the nearest one
-    /// that may.
+    /// `end`. `is_whole` says that all 16 bytes of each of the chunk's vectors may be read. If it is false,
+    /// any vector outside the [`full_vector_range`](Self::full_vector_range) is replaced with the nearest one
+    /// inside that range.
     #[inline(always)]
     fn request_chunk(&self, chunk_start: u32, is_whole: bool, end: u32, buffer: Shared<u32>) {
         if is_whole {
@@ -194,7 +197,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     /// range are its *edges*.
     #[inline(always)]
     fn full_vector_range(&self) -> [u32; 2] {
-        // Few chunks need this range. The opaque value keeps the compiler from computing it in advance.
+        // With `PARTIAL_VECTORS`, round both ends of the row inwards to a multiple of the vector size, and
+        // otherwise outwards. Few chunks need this range. The opaque value keeps the compiler from computing
+        // it in advance.
         let inward_rounding = opaque(if self.row.has_flag(FastPathFlags::PARTIAL_VECTORS) {
             Self::KEYS_PER_VECTOR - 1
         } else {
@@ -295,6 +300,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         let request = |chunk_start: u32, buffer| {
             self.request_chunk(chunk_start, chunk_start <= last_interior_start, end, buffer)
         };
+        // This maximum serves only to detect a NaN.
         let mut max_key = 0.0;
         let mut chunk_start = if filter.is_usable { first } else { end };
         while chunk_start < end {
@@ -338,6 +344,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             !(0..VECTORS_PER_BATCH * K::PER_VEC16).rev().map(difference).fold(u32::MAX, push_sign_bit)
         };
         if self.row.is_f16() {
+            // The `true` is `is_f16`.
             mask_with(&|bits| key_bits_to_f32(bits, true))
         } else {
             mask_with(&f32::from_bits)

@@ -21,7 +21,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> ShortRowSelection<'_, K
     ///
     /// # Safety
     ///
-    /// All threads of the group must call this together.
+    /// All threads of the group must call this together, and the splitter must have few enough keys to rank.
     #[inline(always)]
     pub(super) unsafe fn write_ascending(&self, memory: &mut ShortRowMemory) {
         let (winner_mask, earlier_winners) = self.find_splitter_winners(
@@ -47,7 +47,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> ShortRowSelection<'_, K
     ///
     /// # Safety
     ///
-    /// All threads of the group must call this together.
+    /// All threads of the group must call this together, and the splitter must have few enough keys to rank.
     #[inline(always)]
     unsafe fn find_splitter_winners(
         &self,
@@ -83,7 +83,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> ShortRowSelection<'_, K
         // blocks have the majority of the items, it ranks those of the later blocks instead, and finds the
         // number by subtraction.
         let ranks_later_blocks = IN_CLUSTER && 2 * splitter.count_in_earlier_blocks > splitter.count;
-        let (from, to) = if ranks_later_blocks {
+        let (start, end) = if ranks_later_blocks {
             (splitter.count_in_earlier_blocks, splitter.count)
         } else {
             (
@@ -95,7 +95,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> ShortRowSelection<'_, K
                 },
             )
         };
-        for_each_ranked::<THREADS>(splitter_items.get().slice(0, splitter.count), from..to, |item| {
+        for_each_ranked::<THREADS>(splitter_items.get().slice(0, splitter.count), start..end, |item| {
             let wins = item.rank < splitter.needed;
             winner_flags.store(item.slot, wins.into());
             if IN_CLUSTER && wins && (ranks_later_blocks || item.slot < splitter.count_in_earlier_blocks) {
@@ -163,11 +163,12 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> ShortRowSelection<'_, K
     }
 }
 
-/// An entry in the list of a block's selected keys.
+/// An entry in the list of a block's selected keys, which has one slot for each of these keys.
 ///
-/// All selected keys of a vector get the same entry, and the reader works out which key a slot stands for. A
-/// thread's stores can then share their address and value registers. Otherwise each store would have to wait
-/// until the previous store had read its registers.
+/// All selected keys of a vector get the same entry. The thread that reads a slot works out which key it
+/// stands for: the n-th slot of the vector stands for its n-th selected key. A thread's stores can then share
+/// their address and value registers. Otherwise each store would have to wait until the previous store had
+/// read its registers.
 struct ShortRowListEntry<K> {
     /// Three bit fields, from the highest to the lowest:
     ///
@@ -200,10 +201,12 @@ impl<K: Key> ShortRowListEntry<K> {
     #[inline(always)]
     fn position_in_block(self, slot: u32) -> u32 {
         let upper_bits = self.word >> Self::MASK_BITS;
+        // Modulo the number of keys per vector, `upper_bits` is the slot of the vector's first selected key.
         let rank_in_vector = slot.wrapping_sub(upper_bits) % Self::KEYS_PER_VECTOR;
         // Clear the lowest `rank_in_vector` set bits. The lowest remaining bit then belongs to the key.
         let mask = (1..Self::KEYS_PER_VECTOR)
             .fold(self.word, |mask, i| mask & mask.wrapping_sub((rank_in_vector >= i).into()));
+        // `mask & -mask` isolates the lowest set bit, and each key has two bits.
         upper_bits / Self::KEYS_PER_VECTOR * Self::KEYS_PER_VECTOR
             + highest_bit(mask & mask.wrapping_neg()) / 2
     }

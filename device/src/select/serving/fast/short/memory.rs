@@ -9,6 +9,7 @@ use crate::select::serving::memory::{ClusterSums, SharedArena, clear, region};
 use cluster_topk_abi::params::{FastPathParams, ShortRowSpans};
 use cluster_topk_abi::policy::ServingMemory;
 
+/// The regions of shared memory that the fast path uses for a short row.
 pub(super) struct ShortRowMemory {
     pub(super) counts: ShortRowCounts,
     pub(super) search: ShortRowSearchMemory,
@@ -42,8 +43,8 @@ pub(super) struct ShortRowCounts {
     pub(super) listed_count: SharedRegion<u32>,
     /// The number of items in the splitter that the block has sent for ranking.
     pub(super) sent_count: SharedRegion<u32>,
-    /// Used for output in index order, to find the block's first output slot. It counts the winners either of
-    /// the earlier blocks, or of this block and the later ones, depending on which items the block ranks.
+    /// The number of winners either in the earlier blocks, or in this block and the later ones, depending on
+    /// which items the block ranks. For output in index order, it gives the block's first output slot.
     pub(super) peer_winner_count: SharedRegion<u32>,
     /// The number of times that the histogram has been rebuilt. It is kept here because no register is free.
     pub(super) recounts: SharedRegion<u32>,

@@ -17,7 +17,7 @@
 //! | splitter | the histogram bucket that contains the k-th key |
 //! | better keys | the keys in the buckets before the splitter, all of which are selected |
 //! | winners | the keys in the splitter that are selected |
-//! | plateau | a k-th key that has too many ties to rank |
+//! | plateau | a key that has too many ties to rank |
 //! | head | the keys before the row's first key in its first aligned 16-byte vector |
 //! | position | a key's index plus the length of the head |
 //! | key mask | a bitmask with two bits for each of a thread's 16 keys; see [`tile`] |
@@ -133,6 +133,7 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     let must_inspect_keys =
         fast_params.flags.intersects(FastPathFlags::SORTED.union(FastPathFlags::SKIPS_NEG_INFINITY));
     let is_copied = row.len <= if must_inspect_keys { 0 } else { fast_params.k };
+    // If the row fits in one block or is only copied, the first block of the cluster handles it alone.
     let group =
         if row.end_position() > block_capacity && !is_copied { cluster } else { ServingGroup::SINGLE_BLOCK };
     if cluster.rank >= group.size {
@@ -219,8 +220,8 @@ unsafe fn write_whole_row<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
 ///
 /// # Safety
 ///
-/// All threads of the group must call this together. The group must pass another barrier before any of its
-/// blocks exits.
+/// All threads of the group must call this together, after they have cleared `memory.counts`. The group must
+/// pass another barrier before any of its blocks exits.
 #[inline(always)]
 unsafe fn find_splitter_and_masks<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     row: &FastRow<'_, K, THREADS, IN_CLUSTER>,
@@ -253,8 +254,8 @@ unsafe fn find_splitter_and_masks<K: Key, const THREADS: u32, const IN_CLUSTER: 
         // after which no peer is still reading this block's histogram.
         votes = plateau::vote_on_plateau_key(tile, masks[1], group, exchange);
         let recounts = memory.counts.recounts.get().load(0);
-        // Stop if the votes agree on a plateau. The last bucket cannot be subdivided, because it also holds
-        // all keys below the range.
+        // Stop if the votes agree on a plateau, or if no recounts are left. Also stop at the last bucket,
+        // which cannot be subdivided because it also holds all keys below the range.
         if (votes.min == votes.biased_max) | (splitter.bucket == BUCKETS - 1) | (recounts == MAX_RECOUNTS) {
             break;
         }

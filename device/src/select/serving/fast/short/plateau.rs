@@ -68,6 +68,7 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     let mut selected_tie_mask = 0;
     if portion.selected_ties > 0 {
         tile.for_each_vector(|vector| {
+            // The rank wraps around for a skipped tie, which the comparison below then rejects.
             let mut tie_rank = tie_counts.prefix[vector].wrapping_sub(skipped_ties);
             for bit in ShortRowTile::<K, THREADS>::key_indices(vector).map(|i| 1 << (2 * i)) {
                 selected_tie_mask |= if tie_rank < portion.selected_ties { ties & bit } else { 0 };

@@ -35,7 +35,8 @@ impl VectorPrefixCounts {
         // The counts of all vectors are packed into one word, so that a single warp scan sums all of them.
         let has_four_vectors = ShortRowTile::<K, THREADS>::VECTORS_PER_THREAD == 4;
         let packed_counts = if has_four_vectors {
-            // Count the flagged keys in each byte of the mask.
+            // Count the flagged keys in each byte of the mask: reduce each key's two bits to one, and then
+            // add neighbouring fields twice, as in a software population count.
             let bit_sums = (mask | mask >> 1) & 0x5555_5555;
             let bit_sums = (bit_sums + (bit_sums >> 2)) & 0x3333_3333;
             (bit_sums + (bit_sums >> 4)) & 0x0f0f_0f0f

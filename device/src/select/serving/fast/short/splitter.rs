@@ -10,6 +10,7 @@ use crate::select::serving::bucket_search::coarse_bucket_count;
 use crate::select::serving::group::ServingGroup;
 use cluster_topk_abi::params::FastPathParams;
 
+/// The histogram has one coarse bucket per lane, and each of those consists of one bucket per lane.
 pub(super) const BUCKETS: u32 = WARP_SIZE * WARP_SIZE;
 const _: () = assert!(BUCKETS == FastPathParams::BUCKETS);
 
@@ -40,6 +41,7 @@ impl ShortRowSplitter {
         missing_items: 0,
     };
 
+    /// Returns whether the splitter has few enough keys to rank them by comparing all pairs.
     #[inline(always)]
     pub(super) fn can_be_ranked(self) -> bool {
         self.count <= FastPathParams::MAX_RANKED_KEYS
@@ -106,6 +108,7 @@ impl ShortRowSplitter {
             if lane == fine_bucket {
                 let bucket = WARP_SIZE * coarse_bucket + fine_bucket;
                 let count = if bucket == BUCKETS - 1 { u32::MAX } else { count };
+                // `bucket` and `earlier_count` share a word, so that the result fits in one vector.
                 result.store16(0, Vec16([bucket | earlier_count << 16, count, rank, earlier_better]));
             }
         }

@@ -59,8 +59,8 @@ impl<K: Key, const THREADS: u32> ShortRowTile<K, THREADS> {
     /// block's first position to the end of the row.
     #[inline(always)]
     fn row_ends_in_warp(len: u32) -> bool {
-        // The mask clears the bits that count whole block strides, so one comparison covers all of the
-        // thread's vectors.
+        // The warp's vectors start at multiples of `BLOCK_STRIDE` from its first key. The mask clears the
+        // bits that count these strides, so one comparison covers all of the thread's vectors.
         len.wrapping_sub(thread::warp_index() * Self::WARP_STRIDE)
             & !((Self::VECTORS_PER_THREAD as u32 - 1) * Self::BLOCK_STRIDE)
             < Self::WARP_STRIDE
@@ -99,7 +99,8 @@ impl<K: Key, const THREADS: u32> ShortRowTile<K, THREADS> {
     ) -> [Vec16; 4] {
         let (keys, end) = (Self::keys_by_position(row), row.end_position());
         let thread_position = first + Self::position_in_block(thread::index(), 0);
-        // With these two flags, `select_direct` may have dropped the row's head.
+        // If both flags are set, `select_direct` may have set `head_len` to 0 to make the row fit in the
+        // registers. The vectors are then not aligned.
         let is_misaligned = row.has_flag(FastPathFlags::DIRECT_ADDRESSING | FastPathFlags::UNALIGNED)
             && keys.elements_to_align16() != 0;
         let warp_has_row_edge = || {
@@ -163,12 +164,14 @@ impl<K: Key, const THREADS: u32> ShortRowTile<K, THREADS> {
         first_index: u32,
         len: u32,
     ) -> Self {
+        // Returns the 32-bit word that contains the thread's key `i`.
         let word = |i: usize| vectors[i / K::PER_VEC16].0[i * K::BYTES as usize / 4 % 4];
         let mut keys: [f32; KEYS_PER_THREAD] = if K::BYTES == 4 {
             from_fn(|i| f32::from_bits(word(i)))
         } else if flags.contains(FastPathFlags::F16_KEYS) {
             from_fn(|i| f16_to_f32((word(i) >> (i % 2 * 16)) as u16))
         } else {
+            // A `bf16` is the upper half of an `f32`.
             from_fn(|i| f32::from_bits(if i % 2 == 0 { word(i) << 16 } else { word(i) & 0xffff_0000 }))
         };
         // Each of the next three branches uses an opaque value, so that the compiler keeps it as a real
@@ -214,7 +217,7 @@ impl<K: Key, const THREADS: u32> ShortRowTile<K, THREADS> {
     ) -> (ShortRowBuckets, bool) {
         let mut extremes = BiasedMinMax::EMPTY;
         if self.remaining_len > 0 {
-            // The range starts empty. Every fifth key contributes to the minimum.
+            // The range starts empty. Only keys 0, 5, 10 and 15 contribute to the minimum.
             let (mut min_key, mut max_key) = (outlier_magnitude, -outlier_magnitude);
             self.for_each_vector(|vector| {
                 for i in Self::key_indices(vector) {
@@ -272,10 +275,12 @@ impl<K: Key, const THREADS: u32> ShortRowTile<K, THREADS> {
         // in which to keep them.
         let buckets = buckets.rematerialize();
         // The masks are built with float arithmetic, which is exact here and has twice the throughput of
-        // integer arithmetic. `comparison` is 1 for a better key, ½ for a key in the splitter, and 0 for a
-        // worse key.
+        // integer arithmetic. `comparison` is `(splitter - bucket + 1) / 2`, clamped to the range from 0 to
+        // 1. That is 1 for a better key, ½ for a key in the splitter, and 0 for a worse key.
         let middle = multiply_add(f32::from_bits(ROUNDING_BIAS.to_bits() + splitter), 0.5, 0.5);
-        // Each half accumulates the 16 mask bits of eight keys in the low bits of its mantissa.
+        // Each half accumulates the 16 mask bits of eight keys in the low bits of its mantissa. Multiplying
+        // `comparison` by `2 << 2n` gives bit `2n + 1` for a better key, and bit `2n` for a key in the
+        // splitter.
         let mut halves = [ROUNDING_BIAS; 2];
         self.for_each_vector(|vector| {
             for i in Self::key_indices(vector) {
@@ -300,6 +305,7 @@ impl<K: Key, const THREADS: u32> ShortRowTile<K, THREADS> {
         self.for_each_vector(|vector| {
             Self::key_indices(vector).for_each(|i| mask |= compare(self.keys[i]) << (2 * i))
         });
+        // The odd bits flag the better keys, and the even bits the equal keys.
         [0xaaaa_aaaa, 0x5555_5555].map(|bits| mask & bits)
     }
 
