@@ -1,5 +1,9 @@
 //! The table of all kernels. For each kernel it gives the name of the entry point, the launch bounds, and the
 //! function that the kernel runs, with its generic arguments.
+//!
+//! A *family* is a set of kernels that run the same algorithm, such as `warp`. A *form* is one of several
+//! compiled versions of a kernel: the plain one, the one that supports options, or the one that writes its
+//! items by ascending index.
 
 #![allow(unused_imports, reason = "each build compiles only some of the entry points, or none")]
 
@@ -28,7 +32,8 @@ pub struct Kernel {
     /// (`.minnctapersm`).
     pub min_blocks_per_sm: u32,
     /// Whether the kernel runs one of the [selection algorithms](crate::select), or sorts their results. It
-    /// is false for the kernels of [`apps`](crate::apps).
+    /// is false for the kernels of [`apps`](crate::apps), and also for the column kernels, which have
+    /// [`is_columns`](Self::is_columns) set instead.
     pub selects_or_sorts: bool,
     /// Whether the kernel uses clusters. If so, it is compiled for sm_90, and otherwise only for sm_80.
     pub needs_cluster: bool,
@@ -41,7 +46,7 @@ pub struct Kernel {
     pub is_ascending: bool,
     /// Whether this is a prefill kernel, which is compiled with the feature `prefill`.
     pub is_prefill: bool,
-    /// Whether it is a column kernel. These are compiled with the feature `columns`.
+    /// Whether this is a column kernel, which is compiled with the feature `columns`.
     pub is_columns: bool,
 }
 
@@ -109,8 +114,8 @@ macro_rules! kernels {
     (@is_columns $params:ident) => { false };
     (@is_cluster any) => { false };
     (@is_cluster cluster) => { true };
-    // The argument of the kernel's function. The serving and prefill kernels get a handle from which they
-    // load each parameter on demand. All other kernels get a reference.
+    // The argument of the kernel's function. The serving, prefill and column kernels get a handle from which
+    // they load each parameter on demand. All other kernels get a reference.
     (@argument ServingParams, $params:ident, $name:expr) => {{ let _ = &$params; crate::arch::parameter::kernel_parameter!($name) }};
     (@argument PrefillParams, $params:ident, $name:expr) => { kernels!(@argument ServingParams, $params, $name) };
     (@argument ColumnParams, $params:ident, $name:expr) => { kernels!(@argument ServingParams, $params, $name) };
@@ -205,6 +210,8 @@ cluster_topk_abi::with_tiles!(kernels_with_tiles! {
     any "prefill" "_t128", 128: prefill::run::<K, 128, 4>[PrefillParams], 16 => 9, 32 => 10;
     any "prefill" "_t256", 256: prefill::run::<K, 256, 8>[PrefillParams], 16 => 4, 32 => 4;
 
+    // The number in the suffix, which is also the generic argument after `K`, is the largest `k` that the
+    // kernel handles.
     any "columns" "_k1", 256: columns::run::<K, 1>[ColumnParams], 8 => 5, 16 => 5, 32 => 5, 64 => 4;
     any "columns" "_k2", 256: columns::run::<K, 2>[ColumnParams], 8 => 5, 16 => 5, 32 => 5, 64 => 4;
     any "columns" "_k4", 256: columns::run::<K, 4>[ColumnParams], 8 => 5, 16 => 5, 32 => 4, 64 => 4;
@@ -219,6 +226,7 @@ cluster_topk_abi::with_tiles!(kernels_with_tiles! {
     any "sort_grid" "_small", GRID_THREADS: sort::grid::run::<K, { sort::SMALL_ITEMS_PER_THREAD }, GRID_THREADS, 2048>[GridSortParams],
         8 => 1, 16 => 1, 32 => 1, 64 => 1;
 
+    // The generic argument after `K` is the number of threads per block.
     any "compact" "_collect", 256: collect::run::<K, 256>[CollectParams], 8 => 4, 16 => 4, 32 => 4, 64 => 4;
     any "compact" "_collect_t32", 32: collect::run::<K, 32>[CollectParams], 8 => 32, 16 => 32, 32 => 32, 64 => 32;
     any "compact" "_transpose", 256: transpose::run::<K>[TransposeParams], 8 => 6, 16 => 6, 32 => 6, 64 => 4;

@@ -1,6 +1,6 @@
 //! The device code of cluster-topk.
 //!
-//! Start reading at [`select`], which has the eight selection algorithms. [`kernels`] lists the entry points,
+//! Start reading at [`select`], which has the nine selection algorithms. [`kernels`] lists the entry points,
 //! and ARCHITECTURE.md describes how the modules are layered.
 //!
 //! # How the crate is compiled
@@ -8,7 +8,7 @@
 //! `cargo xtask device build` compiles the crate for `nvptx64-nvidia-cuda` several times. Kernels that need
 //! clusters are compiled for sm_90, with the feature `cluster`. All other kernels are compiled for sm_80, and
 //! also run on every newer GPU. There are separate builds for each kind of serving kernel, for the prefill
-//! kernel, and for the forms of kernels that support options.
+//! kernel, for the column kernel, and for the versions of kernels that support options.
 //!
 //! For any other target, the crate is an ordinary library without entry points. The build tool reads
 //! [`KERNELS`] from that library, and tests run the kernels' functions on the CPU with the crate

@@ -1,4 +1,6 @@
-//! Concatenates a query's items from several lists into one row, from which an ordinary call then selects.
+//! The first step of a merge of several top-k results, such as those of a search in several shards. Each
+//! result is a *list*, which has a row of items for each *query*. The kernel concatenates a query's items
+//! from all lists into one row, from which an ordinary call then selects.
 //!
 //! A query's input *slots* hold the items that it already has (its *prior items*), followed by its entries in
 //! each list. [`JoinParams`] describes these inputs. The items keep their order, because the order breaks
@@ -37,7 +39,8 @@ struct LoadedItems<K, const SLOTS: usize> {
 /// * The kernel must be launched with [`JoinTeams::blocks`] blocks of [`JoinParams::THREADS`] threads, and
 ///   [`JoinParams::SHARED_BYTES`] of dynamic shared memory.
 /// * `params` must describe live device memory.
-/// * A launch with [`closes_gaps`](JoinParams::closes_gaps) set must follow a launch without it.
+/// * A launch with [`closes_gaps`](JoinParams::closes_gaps) set must follow a launch without it, and each of
+///   its teams must be a whole block.
 #[inline(always)]
 pub unsafe fn run<K: Scalar>(params: &JoinParams) {
     if params.teams.slots_per_thread == 1 {
@@ -84,13 +87,16 @@ unsafe fn copy_spans<K: Scalar, const SLOTS: usize>(params: &JoinParams) {
     let row_start = query * u64::from(slot_count);
     let keys = Global::<K>::new(params.row_keys, u64::MAX).slice(row_start, slot_count.into());
     let ids = Global::<u64>::new(params.row_ids, u64::MAX).slice(row_start, slot_count.into());
-    // In each iteration, the team's lanes in this warp load `SLOTS` consecutive runs of `lanes` slots.
+    // In each iteration, the team copies a *tile* of `SLOTS` slots per thread. `lanes` is the number of the
+    // team's threads in this warp, and `team_lane_mask` has a bit for each of them. These lanes load `SLOTS`
+    // consecutive *runs* of `lanes` slots, with one slot of each run per lane.
     let lanes = threads.min(WARP_SIZE);
     let team_lane_mask =
         warp::FULL_MASK.wrapping_shr(WARP_SIZE - lanes).wrapping_shl(thread::lane() & !(lanes - 1));
     let offset_in_tile = (thread_rank & !(lanes - 1)) * SLOTS as u32 + (thread_rank & (lanes - 1));
-    for tile in strided(0, slots_per_span, threads * SLOTS as u32) {
-        let thread_slots: [u32; SLOTS] = from_fn(|i| span_start + tile + offset_in_tile + i as u32 * lanes);
+    for tile_start in strided(0, slots_per_span, threads * SLOTS as u32) {
+        let thread_slots: [u32; SLOTS] =
+            from_fn(|i| span_start + tile_start + offset_in_tile + i as u32 * lanes);
         // Slots past the end are clamped to the last slot. This avoids a branch, so all loads are in flight
         // together.
         let loaded = load_items::<K, SLOTS>(params, query, thread_slots.map(|slot| slot.min(slot_count - 1)));
@@ -105,6 +111,8 @@ unsafe fn copy_spans<K: Scalar, const SLOTS: usize>(params: &JoinParams) {
         } else {
             (0, warp_count)
         };
+        // An item's output slot is the number of items before it: in earlier tiles and warps, in this warp's
+        // earlier runs, and in the lower lanes of its own run.
         let mut run_output_slot = next_output_slot + items_in_earlier_warps;
         for i in 0..SLOTS {
             let out_slot = run_output_slot + (votes[i] & warp::lanes_below()).count_ones();
@@ -131,8 +139,8 @@ unsafe fn copy_spans<K: Scalar, const SLOTS: usize>(params: &JoinParams) {
 ///
 /// # Safety
 ///
-/// All threads of the block must call this function together. `scratch` must have one word per warp of the
-/// block.
+/// All threads of the block must call this function together. `warps` must be a power of two, and `scratch`
+/// must have one word per warp of the block.
 #[inline(always)]
 unsafe fn scan_warp_counts(scratch: Shared<u32>, warps: u32, count: u32) -> (u32, u32) {
     let (lane, warp_index) = (thread::lane(), thread::warp_index());
@@ -142,6 +150,8 @@ unsafe fn scan_warp_counts(scratch: Shared<u32>, warps: u32, count: u32) -> (u32
         scratch.store(warp_index, count);
     }
     block::sync();
+    // Lane `i` loads the count of the team's warp `i`. The low bits of `warp_index` are the warp's index
+    // within its team, and clearing them gives the team's first warp.
     let warp_count = if lane < warps { scratch.load((warp_index & !(warps - 1)) + lane) } else { 0 };
     let count_if_earlier = if lane < warp_index & (warps - 1) { warp_count } else { 0 };
     (warp::reduce_add(warp::FULL_MASK, count_if_earlier), warp::reduce_add(warp::FULL_MASK, warp_count))
@@ -253,8 +263,9 @@ unsafe fn load_integers<const SLOTS: usize>(
     }
 }
 
-/// Writes a bitmask that allows a key if its id is not [`JoinParams::NO_ID`] and the input mask, if there is
-/// one, allows it too. Each thread writes whole words of the mask.
+/// Writes a bitmask that excludes the empty slots of each row from a selection. A key's bit is set if its id
+/// is not [`JoinParams::NO_ID`], and if the input mask, if there is one, allows the key. Each thread writes
+/// whole words of the mask.
 ///
 /// # Safety
 ///

@@ -1,5 +1,6 @@
 //! Rewrites the indices that another kernel has written, by adding an offset and translating them through a
-//! page table. It is used when the selection kernel has no form that supports these options.
+//! page table. The host launches this kernel after a selection kernel that cannot apply these two options
+//! itself.
 
 use crate::arch::global::Global;
 use crate::arch::thread;
@@ -32,6 +33,7 @@ pub unsafe fn run<const THREADS: u32>(params: &MapIndicesParams) {
     let words_per_index = if call.value_kind == ValueKind::IndexI64 { 2 } else { 1 };
     // SAFETY: the host has checked that every output row is within the buffer.
     let indices = unsafe { Global::<u32>::new(call.values_out, u64::MAX) };
+    // The low bits of `global_thread` are the thread's index among the threads of its segment.
     for offset in strided(
         global_thread as u32 & threads_per_segment.wrapping_sub(1),
         segment.selected_count(),

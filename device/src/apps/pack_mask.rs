@@ -1,4 +1,5 @@
-//! Packs rows of booleans into a bitmask. Each thread writes one word.
+//! Packs rows of booleans into a bitmask. Most selection kernels read a mask only in packed form, so this
+//! kernel runs before them if the caller passes one byte per key. Each thread writes one 32-bit word.
 
 use crate::arch::global::Global;
 use crate::arch::{Vec16, thread};
@@ -35,6 +36,8 @@ pub unsafe fn run(params: &PackMaskParams) {
     let count = (params.length - 32 * word).min(32) as u32;
 
     let booleans = Global::<u8>::new(params.booleans, params.readable_bytes);
+    // If the booleans are contiguous, load the aligned 16-byte vectors that cover them, and then shift out
+    // the `misalignment` bits that come from the bytes before the first boolean.
     let misalignment = (params.booleans + first_byte) as u32 % 16;
     let vector_bytes = u64::from((misalignment + count).next_multiple_of(16));
     // At either end of the buffer, the aligned vectors that cover the booleans may extend outside it.
@@ -47,6 +50,7 @@ pub unsafe fn run(params: &PackMaskParams) {
         pack_strided_bytes(booleans, first_byte, params.stride, count)
     };
     let words = Global::<u32>::new(params.mask_out, rows * words_per_row);
+    // Only the lowest `count` bits belong to the row.
     words.store(row * words_per_row + word, bits & u32::MAX.wrapping_shr(32 - count));
 }
 
@@ -68,15 +72,16 @@ fn pack_vector(Vec16(words): Vec16) -> u32 {
     /// Multiplying by this constant gathers the top bits of a word's four bytes in the word's top four bits.
     const GATHER_MULTIPLIER: u32 = 1 << 21 | 1 << 14 | 1 << 7 | 1;
     let [a, b, c, d] = words.map(|bytes| {
-        // Sets the top bit of each nonzero byte, and clears all other bits.
+        // Set the top bit of each nonzero byte, and clear all other bits. The addition carries into a byte's
+        // top bit if any of its other seven bits is set.
         let highest_bits = (((bytes & LOW_BITS) + LOW_BITS) | bytes) & !LOW_BITS;
         highest_bits.wrapping_mul(GATHER_MULTIPLIER) >> 28
     });
     d << 12 | c << 8 | b << 4 | a
 }
 
-/// Packs `count` booleans, at most 32, into one bit each. They start at byte `first`, and are `stride` bytes
-/// apart.
+/// Packs `count` booleans, at most 32, into one bit each. They start at byte `first_byte`, and are `stride`
+/// bytes apart.
 #[inline(always)]
 fn pack_strided_bytes(booleans: Global<u8>, first_byte: u64, stride: u64, count: u32) -> u32 {
     let mut bits = 0;

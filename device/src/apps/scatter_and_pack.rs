@@ -2,9 +2,10 @@
 //!
 //! * A *sparse row* is as long as its segment. It has each selected key at its original index, and zeros
 //!   elsewhere. [`scatter`] writes these rows.
-//! * *Packed rows* follow each other without padding. [`write_offsets_and_list`] lists the segments whose
-//!   lengths are in some range, one per *slot* of the list. An ordinary call selects from the listed
-//!   segments, and [`pack`] then writes their items.
+//! * *Packed rows* follow each other without padding. The segments are processed in classes of similar
+//!   length. For each class, [`write_offsets_and_list`] lists its segments, one per *slot* of the list. An
+//!   ordinary call selects from the listed segments, and [`pack`] then writes their items. If the call has a
+//!   mask, [`count_items`] first finds the length of each packed row.
 
 use crate::arch::global::Global;
 use crate::arch::shared::Shared;
@@ -27,8 +28,8 @@ pub(super) fn thread_row_assignment<const THREADS: u32>(threads_log2: u32) -> (u
     (global_thread.wrapping_shr(threads_log2), global_thread as u32 & threads.wrapping_sub(1), threads)
 }
 
-/// Writes each selected key at its original index in a sparse row. If `params.indices` is 0, it clears the
-/// rows instead.
+/// Writes each selected key at its original index in a sparse row. The host first launches this kernel with
+/// `params.indices` set to 0, in which case it clears the rows instead.
 ///
 /// # Safety
 ///
@@ -132,8 +133,8 @@ pub unsafe fn write_offsets_and_list(params: &PackParams) {
         block_exclusive_sum::<THREADS>(Shared::carve(4 * scratch_words * scan_index, scratch_words), value)
     };
     let (mut item_total, mut listed_total) = (0, 0);
-    for tile in strided(0, call.num_segments, THREADS) {
-        let segment_index = tile + thread::index();
+    for first_segment in strided(0, call.num_segments, THREADS) {
+        let segment_index = first_segment + thread::index();
         // Keys are not read, so their type does not matter.
         let segment = Segment::<u8>::without_window(call, segment_index.min(call.num_segments - 1).into());
         let count = if segment_index < call.num_segments { segment.selected_count() } else { 0 };
@@ -160,8 +161,10 @@ pub unsafe fn write_offsets_and_list(params: &PackParams) {
         }
         (item_total, listed_total) =
             (item_total + join_sums(low.1, high.1), listed_total + (high.1 >> FLAG_SHIFT));
+        // The scans of the next iteration reuse the scratch memory.
         block::sync();
     }
+    // Fill the unused slots with empty segments, whose `k` is 0.
     strided(listed_total + thread::index(), params.slots, THREADS)
         .for_each(|slot| write_slot(slot, [0; 2], 0, 0));
     if thread::index() == 0 {

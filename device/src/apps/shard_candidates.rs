@@ -42,14 +42,16 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &ShardCandidateParams) {
             unsafe { Global::<u32>::new(params.candidate_counts, list.num_segments().into()) }
                 .store(segment_index, total);
         }
-        // If the samples are sorted, the candidates of all ranks always fit in the row. The clamps keep the
-        // writes in bounds if they are not.
+        // If each rank's samples are sorted, the candidates of all ranks always fit in the row. The clamps
+        // keep the writes in bounds even if some rank has sent unsorted samples.
         let capacity = params.samples.max_candidates();
         let offset_in_row = u64::from(lower_ranks).min(capacity);
         (offset_in_row, u64::from(this_rank.min(list.selected_count())).min(capacity - offset_in_row))
     };
-    let thread_rank = thread::block_index() % blocks_per_segment * THREADS + thread::index();
-    for item in strided(thread_rank, item_count as u32, blocks_per_segment.saturating_mul(THREADS)) {
+    let thread_in_segment = thread::block_index() % blocks_per_segment * THREADS + thread::index();
+    for item in strided(thread_in_segment, item_count as u32, blocks_per_segment.saturating_mul(THREADS)) {
+        // The first argument is the element of the outputs to write, and the second is the position in the
+        // list.
         list.write_at_element(list.output_start() + offset_in_row + u64::from(item), item);
     }
 }
@@ -103,6 +105,8 @@ unsafe fn count_candidates<K: Key, const THREADS: u32>(
     for slot in strided(thread::index(), sample_slots, THREADS) {
         let sample = row.sample(slot);
         if sample.index < row.sample_count(sample.list) {
+            // Count the samples of all lists up to and including this one, and stop early once there are too
+            // many.
             let (mut samples_up_to_this, mut list) = (0, 0);
             while list < samples.lists && samples_up_to_this <= samples.samples_for_k {
                 samples_up_to_this += row.count_samples_through(&sample, list);

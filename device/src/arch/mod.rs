@@ -7,7 +7,7 @@
 //! There are two implementations. `nvptx` is compiled for a GPU. For any other target, `emulated` runs the
 //! same device code on a CPU and checks the safety conditions at run time. An operation that exists in both
 //! has the same name and signature in both. Some operations exist only in `nvptx`, so code that needs them,
-//! such as the serving and prefill kernels, is compiled only for a GPU.
+//! such as the serving, prefill and column kernels, is compiled only for a GPU.
 //!
 //! # Safety model
 //!
@@ -16,11 +16,11 @@
 //!   there can one see whether a branch or a loop bound is the same for all threads. Any thread may call the
 //!   other functions on its own, unless their documentation says otherwise.
 //! * **Creating a memory handle is unsafe, but using it is safe.** The handles [`shared::Shared`] and
-//!   [`global::Global`] carry their length. The code that creates a handle guarantees that the memory exists,
-//!   that all users of the handle keep their indices below the length, and that they separate conflicting
-//!   accesses with barriers. Loads and stores are opaque to the compiler, and every bit pattern is valid for
-//!   every element type, so a data race can only produce a wrong value. The emulator checks these guarantees
-//!   at every access.
+//!   [`global::Global`] carry their length. The code that creates a handle guarantees that the accessed
+//!   memory exists, that all users of the handle keep their indices below the length, and that they separate
+//!   conflicting accesses with barriers. Loads and stores are opaque to the compiler, and every bit pattern
+//!   is valid for every element type, so a data race can only produce a wrong value. The emulator checks
+//!   these guarantees at every access.
 //! * **Another block's shared memory has its own handle type**, [`cluster::ClusterShared`], which cannot be
 //!   converted to a pointer or to a local handle.
 //!

@@ -233,8 +233,9 @@ pub unsafe fn bucket_sort<
                 *size = bucket_starts.load(bucket);
             }
         }
-        // A bucket with more items is *overfull*, and triggers the fallback sort. The limit is 256 for 4,096
-        // items, where ranking in buckets of that size takes about as many instructions as the bitonic sort.
+        // A bucket with more than `max_bucket_size` items is *overfull*, and triggers the fallback sort. The
+        // limit is 256 for 4,096 items, where ranking in buckets of that size takes about as many
+        // instructions as the bitonic sort.
         let max_bucket_size = (count / 16).clamp(MAX_RANKED_BY_COUNTING, 2 * MAX_RANKED_BY_COUNTING);
         let (mut thread_sum, mut has_overfull) = (0u32, 0u32);
         for &size in &bucket_sizes {

@@ -14,8 +14,9 @@ pub trait BucketMap<W>: Copy {
 #[derive(Clone, Copy, Debug)]
 pub struct UniformBucketMap<W> {
     min_key: W,
-    /// A range of ordered keys that is treated as a single key, as `(first, last - first)`. If there is no
-    /// such range, the value is `(W::WORST, W::BEST)`, whose width is 0.
+    /// A range of ordered keys that is treated as a single key (see [`for_floats`](Self::for_floats)), as
+    /// `(first, last - first)`. If there is no such range, the value is `(W::WORST, W::BEST)`, whose width is
+    /// 0.
     collapsed_range: (W, W),
     /// The number of low bits of `key - min_key` that are ignored.
     key_shift: u32,
@@ -130,6 +131,7 @@ impl<W: OrderedKey> BucketMap<W> for UniformBucketMap<W> {
     #[inline(always)]
     fn bucket(self, ordered: W, index: u32) -> u32 {
         let (collapsed_start, collapsed_width) = self.collapsed_range;
+        // The number of collapsed values below `ordered`, which are left out of its distance from `min_key`.
         let collapsed_below = ordered.max(collapsed_start).wrapping_sub(collapsed_start).min(collapsed_width);
         let key_part =
             ordered.wrapping_sub(self.min_key).wrapping_sub(collapsed_below).shr(self.key_shift).low_u32();
@@ -139,9 +141,9 @@ impl<W: OrderedKey> BucketMap<W> for UniformBucketMap<W> {
     }
 }
 
-/// A [`BucketMap`] for items of which many tie for the worst key while a few are much better, such as masked
-/// scores. The better items get the first half of the buckets. The ties are spread over the second half by
-/// index.
+/// A [`BucketMap`] for a list in which most items tie for the worst key, while a few are much better. Masked
+/// scores are an example. The better items get the first half of the buckets. The ties are spread over the
+/// second half by index.
 #[derive(Clone, Copy, Debug)]
 pub struct SeparateTiesMap<W, const BUCKETS: u32> {
     better_map: UniformBucketMap<W>,

@@ -23,7 +23,8 @@ impl<W: OrderedKey> KeyInterval<W> {
         self.max.wrapping_sub(self.min).bit_length().saturating_sub(buckets.ilog2())
     }
 
-    /// Returns the subinterval that `bucket` covers, from which `k` items remain to be selected.
+    /// Returns the subinterval that `bucket` covers if each bucket has `2^shift` values. `k` is the number of
+    /// items that remain to be selected from that bucket.
     ///
     /// For any `bucket`, the result has at least 1 and at most `2^shift` values. A search that takes its
     /// shift from [`Self::bucket_shift`] therefore reaches a single value in a bounded number of passes. It

@@ -93,6 +93,7 @@ impl ItemSet {
             };
             bits = (bits & kept_mask) | (partner_bits.rotate_left(rotation) & !kept_mask);
             distance /= 2;
+            // Halve the width of the fields: 0x0000_ffff, 0x00ff_00ff, 0x0f0f_0f0f, and so on.
             low_fields ^= low_fields << distance;
         }
         bits.count_ones()

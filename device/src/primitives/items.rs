@@ -153,7 +153,8 @@ impl<W: OrderedKey, I: Scalar> SharedItems<W, I> {
     /// Returns the rank of the item at `position` among the `k` best of the first `count` items, when those
     /// `k` are ordered by key and then by index. If the item is not among them, the result is at least `k`.
     ///
-    /// `preference` decides which of the items that tie with the `k`-th key are selected.
+    /// `preference` decides which of the items that tie with the `k`-th key are selected. It does not affect
+    /// their order in the output.
     #[inline(always)]
     pub fn rank_among_best(self, position: u32, count: u32, k: u32, preference: TiePreference) -> u32 {
         if W::BYTES == 4 && !preference.is_reversed() {
@@ -169,6 +170,7 @@ impl<W: OrderedKey, I: Scalar> SharedItems<W, I> {
             ties_with_lower_index += u32::from(other_key == ordered && other_index < index);
             i += 1;
         }
+        // Here the *ties* are the items that have the same key as the item at `position`.
         let selected_ties = k.saturating_sub(better_count).min(tie_count);
         // If larger indices are preferred, the ties with the smallest indices are the ones that are not
         // selected.

@@ -1,6 +1,7 @@
 //! Applies a call's options to the keys of a segment, as a selection kernel loads them.
 //!
-//! A kernel with options is compiled from the same source as the plain kernel, and differs in three ways:
+//! A kernel with options is compiled from the same source as the kernel without them, and differs in three
+//! ways:
 //!
 //! * It selects only from the segment's *window*. An option can *force* the first and last few keys of a
 //!   segment into the result, whatever their values, and the window consists of the keys between them.
@@ -69,7 +70,7 @@ impl SegmentMask {
     ///
     /// # Safety
     ///
-    /// `params` must describe live device memory.
+    /// `params` must describe live device memory, and `segment` must be below the number of segments.
     #[inline(always)]
     pub unsafe fn for_segment(params: &KernelParams, segment: u64) -> Self {
         let eligibility = &params.options.eligibility;
@@ -103,6 +104,7 @@ impl SegmentMask {
     #[inline(always)]
     pub fn load_bits(&self, index: u32, count: u32) -> u32 {
         let first = self.first_bit + index;
+        // The bits may span two words. If they do not, the same word is loaded twice.
         let [low_word, high_word] = [first, first + count - 1].map(|bit| self.words.load((bit / 32).into()));
         ((u64::from(high_word) << 32 | u64::from(low_word)) >> (first % 32)) as u32
     }
@@ -175,7 +177,8 @@ impl<K: Key> Segment<'_, K> {
     ///
     /// # Safety
     ///
-    /// All 32 lanes must call this function together, with the same segment and the same `first_index`.
+    /// All 32 lanes must call this function together, with the same segment and the same `first_index`. If
+    /// the segment has a mask or its keys are rewritten, `ITEMS` must be at most 32.
     #[inline(always)]
     pub unsafe fn load_with_options<const ITEMS: usize>(
         &self,

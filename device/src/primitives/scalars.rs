@@ -103,6 +103,7 @@ impl ScalarReader {
     #[inline(always)]
     pub fn join_halves(self, [lower, upper]: [u32; 2]) -> u64 {
         let sign_bit_to_extend = if self.array.is_wide() { 0 } else { self.array.sign_mask };
+        // The arithmetic shift gives all ones for a negative 32-bit element, and 0 for any other element.
         let extension = ((lower & sign_bit_to_extend) as i32 >> 31) as u32;
         u64::from(upper | extension) << 32 | u64::from(lower)
     }
@@ -112,6 +113,7 @@ impl ScalarReader {
     #[inline(always)]
     pub fn join_non_negative(self, halves: [u32; 2]) -> u64 {
         let value = self.join_halves(halves);
+        // `sign_mask` is bit 31 for signed elements, and 0 for unsigned ones.
         if (value >> 32) as u32 & self.array.sign_mask == 0 { value } else { 0 }
     }
 
@@ -149,9 +151,10 @@ impl ScalarReader {
 /// Loads the start and the length of row `row` as 64-bit values. All loads are in flight at the same time.
 ///
 /// The length is element `length_index` of `lengths`, minus `length_deficit`. These two arguments let
-/// [several rows share one length](cluster_topk_abi::params::KernelParams::next_n), each being one key
-/// shorter than the next. If `lengths_are_ends` is set, the start is subtracted too. Negative values become
-/// 0.
+/// [several rows share one length](cluster_topk_abi::params::KernelParams::next_n). For example, three rows
+/// that share the length 10 have the deficits 2, 1 and 0, and so the lengths 8, 9 and 10.
+///
+/// If `lengths_are_ends` is set, the start is subtracted too. Negative values become 0.
 #[inline(always)]
 pub fn load_start_and_len(
     [starts, lengths]: [ScalarReader; 2],

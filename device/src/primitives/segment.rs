@@ -26,7 +26,8 @@ pub fn read_segment_scalar(source: &ScalarSource, segment: u64) -> i64 {
     }
 }
 
-/// Reads an integer of type `scalar_type` from `address` in device memory.
+/// Reads an integer of type `scalar_type` from `address` in device memory. The address must be that of an
+/// element of a per-segment argument, as `ScalarSource::address_of` returns it.
 #[inline(always)]
 pub fn read_scalar(address: u64, scalar_type: ScalarType) -> i64 {
     #[inline(always)]
@@ -82,7 +83,7 @@ pub struct Segment<'p, K> {
     pub(crate) id: u64,
     /// The number of slots in the segment's output row, which is at most `k`.
     pub(crate) output_len: u32,
-    /// The mask of the keys that may be selected. Only a [window](Self::window) can have one.
+    /// The mask of the keys that may be selected. Only a window (see `Self::window`) can have one.
     pub(crate) mask: SegmentMask,
     /// The byte offset in shared memory of the list of selected indices. Only kernels with options have such
     /// a list, and they set this field themselves.
@@ -90,23 +91,24 @@ pub struct Segment<'p, K> {
 }
 
 impl<'p, K: Key> Segment<'p, K> {
-    /// Returns segment `segment` of the call, which must be below the number of segments. In a kernel with
-    /// options, returns only the segment's [window](super::options).
+    /// Returns segment `segment` of the call. In a kernel with options, returns only the segment's
+    /// [window](super::options).
     ///
     /// Each thread reads the segment's size, offset and `k` for itself. Nothing may write to these arguments
     /// while the call runs, because threads that read different values would wait at different barriers.
     ///
     /// # Safety
     ///
-    /// `params` must describe live device memory, as the host guarantees when it launches a kernel.
+    /// `params` must describe live device memory, as the host guarantees when it launches a kernel. `segment`
+    /// must be below the number of segments.
     #[inline(always)]
     pub unsafe fn new(params: &'p KernelParams, segment: u64) -> Self {
         let whole = Self::without_window(params, segment);
         if has_options(params) { whole.window() } else { whole }
     }
 
-    /// Returns the whole segment `segment`, even in a kernel for which [`new`](Self::new) returns only the
-    /// window.
+    /// Returns the whole segment `segment`, including any keys that an option forces into the result. In a
+    /// kernel with options, [`new`](Self::new) leaves those keys out.
     ///
     /// # Safety
     ///
@@ -118,10 +120,11 @@ impl<'p, K: Key> Segment<'p, K> {
             return Self::with_derived_size(params, segment);
         }
         if params.flags.contains(Flags::HOST_CHECKED) {
-            // This is the common case. Sanitising the arguments would take as long as selecting from a short
-            // segment.
+            // This is the common case: the host knows the size and `k`, and has checked them. Sanitising the
+            // arguments would take as long as selecting from a short segment.
             return Self::for_checked_call(params, segment);
         }
+        // The rows have a fixed stride, and only their 32-bit sizes come from device memory.
         if params.flags.contains(Flags::PADDED_ROWS) {
             // SAFETY: the host has checked that there is a size for each segment.
             let size = unsafe { Global::<u32>::new(params.size.address, params.size.len) }.load(segment);
@@ -229,8 +232,9 @@ impl<'p, K: Key> Segment<'p, K> {
         words.store(3, self.params.flags.bits().into());
     }
 
-    /// Loads the segment and the call's flags that [`store_to_shared`](Self::store_to_shared) has saved.
-    /// Fields that were not saved are copied from `self`. A barrier must separate the store from this call.
+    /// Loads the segment and the call's flags that [`store_to_shared`](Self::store_to_shared) has saved. Only
+    /// the key range and the output length are saved, so the other fields are copied from `self`. A barrier
+    /// must separate the store from this call.
     #[inline(always)]
     pub fn load_from_shared(&self, words: Shared<u64>) -> (Self, Flags) {
         let packed_lengths = words.load(2);

@@ -58,6 +58,8 @@ impl SignMode {
         )
     }
 
+    /// Maps `values` with `float_abs` or `integer_abs`, whichever suits the key type, if signs are dropped.
+    /// Otherwise returns them unchanged.
     #[inline(always)]
     fn apply_to_all<T, const N: usize>(
         self,

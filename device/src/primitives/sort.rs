@@ -23,8 +23,7 @@ pub unsafe fn bitonic_sort<const THREADS: u32>(count: u32, compare_and_swap: imp
         let mut half = run_len;
         while half > 0 {
             // In this step, the items form ranges of `2 * half` items, and each range has `half` comparators.
-            // While `half` is at most 32, the 32 comparators of a warp stay within the same 64 items. The
-            // warp then need not wait for other warps.
+            // So round `count` up to whole ranges, and halve it.
             let comparator_count = ((count + 2 * half - 1) & !(2 * half - 1)) / 2;
             for comparator in strided(thread_index, comparator_count, THREADS) {
                 let offset = comparator & (half - 1);
@@ -40,6 +39,9 @@ pub unsafe fn bitonic_sort<const THREADS: u32>(count: u32, compare_and_swap: imp
                     compare_and_swap(low, high);
                 }
             }
+            // While `half` is at most 32, the 32 comparators of a warp stay within the same 64 items. Between
+            // two such steps, a warp need not wait for other warps. The first step of the next merge has
+            // `half` = `2 * run_len`.
             let next_half = if half > 1 { half / 2 } else { 2 * run_len };
             let is_last_step = half == 1 && next_half >= count;
             if const { THREADS == WARP_SIZE }

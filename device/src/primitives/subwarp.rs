@@ -80,7 +80,7 @@ pub unsafe fn kth_smallest<W: OrderedKey, const ITEMS: usize, const LANES: u32>(
         }
         smallest = merge_keep_smallest(smallest, partner_smallest);
     }
-    // Indexing by `k` would put the array in local memory.
+    // This reads `smallest[k - 1]` without a run-time index, which would put the array in local memory.
     let mut kth = smallest[0];
     for (rank, &value) in smallest.iter().enumerate() {
         kth = if (rank as u32) < k { value } else { kth };

@@ -23,7 +23,7 @@ pub struct TiePreference {
 }
 
 impl TiePreference {
-    /// Prefers smaller indices, in a segment of any length.
+    /// Prefers smaller indices, in a segment of any length. Its `last_index` is above every real index.
     pub const SMALLER_INDEX: Self = Self { last_index: u32::MAX - 1, is_reversed: false };
 
     /// Returns whether it matters which ties are selected, which is the case if the selected set must be
@@ -68,6 +68,7 @@ impl TiePreference {
     /// Returns the preferences of the four consecutive indices that start at `index`.
     #[inline(always)]
     pub fn for_four_indices(self, index: u32) -> [u32; 4] {
+        // With wrapping arithmetic, a step of `u32::MAX` is a step of −1.
         let (first, step) = (self.for_index(index), if self.is_reversed { u32::MAX } else { 1 });
         [0u32, 1, 2, 3].map(|i| first.wrapping_add(i.wrapping_mul(step)))
     }
@@ -80,7 +81,8 @@ impl TiePreference {
     }
 
     /// Finds the vectors that contain a key whose preference is at most `max_preference`. Each vector has
-    /// `keys_per_vector` keys, and vector 0 starts at index `head_len`.
+    /// `keys_per_vector` keys, and vector 0 starts at index `head_len`, after the keys that precede the first
+    /// aligned address.
     ///
     /// Returns `(first, count)`. Vector `v` contains such a key if `v.wrapping_sub(first) < count`. The range
     /// may extend past the segment's last vector.

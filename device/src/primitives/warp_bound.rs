@@ -2,7 +2,8 @@
 //! can discard all worse keys.
 //!
 //! A value *passes* a bound if it is equal to the bound or better. At least k values pass the bounds that are
-//! found here. The search uses warp reductions and ballots, but no shared memory.
+//! found here. The values are ordered keys, so smaller is better. The search uses warp reductions and
+//! ballots, but no shared memory.
 
 use crate::arch::warp;
 use crate::primitives::ordered_key::OrderedKey;

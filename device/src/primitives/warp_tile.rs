@@ -10,6 +10,8 @@ use crate::arch::warp;
 /// One lane's part of a segment that a warp holds in registers, as ordered keys. Item `i` of lane `l` is key
 /// `32 * i + l` of the segment.
 pub(crate) struct WarpTile<W, const ITEMS: usize> {
+    /// The ordered keys. An item past the end of the segment must be at least as bad as every real key,
+    /// because the search for the k-th key counts all items.
     pub(crate) keys: [W; ITEMS],
     /// The number of keys from this lane's first key to the end of the segment.
     pub(crate) remaining: u32,
@@ -21,10 +23,12 @@ impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
         item as u32 * WARP_SIZE < self.remaining
     }
 
-    /// Calls `assign(item, offset)` for each of this lane's items that is among the `k` best.
+    /// Calls `assign(item, offset)` for each of this lane's items that is among the `k` best. `bound` is an
+    /// ordered key that is no better than the k-th key, and the search starts from it.
     ///
     /// The items that are better than the k-th key get the first output offsets, and the selected ties get
-    /// the remaining ones. Within each of these two sets, the offsets follow the order of the indices.
+    /// the remaining ones. A *tie* is an item that equals the k-th key. Within each of the two sets, the
+    /// offsets follow the order of the indices.
     ///
     /// If smaller indices are preferred and some ties are not selected, returns the k-th key. Otherwise
     /// returns `None`.

@@ -1,12 +1,14 @@
 //! Compacts the *eligible* keys of each segment, which are the keys that may be selected, before a selection
 //! kernel reads them. The keys stay in index order. If the call asks for it, they are converted to
-//! magnitudes. If the call skips −∞, they are [rewritten](cluster_topk_abi::params::KeyRewrite) as
-//! order-preserving integers.
+//! magnitudes. If the call must never select −∞, they are [rewritten](cluster_topk_abi::params::KeyRewrite)
+//! as order-preserving integers.
 //!
-//! Each block takes a part of a segment. A key's position in the output is the number of eligible keys before
-//! it, so each block first counts the set mask bits that precede its part. In a long segment, many blocks
-//! would count the same words. A separate first launch therefore counts the bits of each part, and the blocks
-//! only add up those counts.
+//! Each block takes a contiguous *part* of a segment, and copies it one *tile* at a time. A tile has 32 keys,
+//! or one word of the mask, for each thread.
+//!
+//! A key's position in the output is the number of eligible keys before it, so each block first counts the
+//! set mask bits that precede its part. In a long segment, many blocks would count the same words. A separate
+//! first launch therefore counts the bits of each part, and the blocks only add up those counts.
 
 use crate::arch::global::Global;
 use crate::arch::shared::Shared;
@@ -30,16 +32,17 @@ const WORDS_PER_BATCH: usize = 4;
 /// * The kernel must be launched with [`CollectParams::blocks_per_segment`] blocks of `THREADS` threads per
 ///   segment, and with the dynamic shared memory of [`CollectMemory`]. `THREADS` must be a multiple of 32.
 /// * `params` must describe live device memory.
+/// * If a launch that copies keys has [`counts`](CollectParams::counts), a counting launch with the same
+///   number of blocks must have written them.
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32>(params: &CollectParams) {
     let blocks_per_segment = params.blocks_per_segment.max(1);
     let segment_index = u64::from(thread::block_index() / blocks_per_segment);
-    // These constructors apply the options that affect where a segment starts and how long it is.
+    // `for_any_call` and `along_axis` apply the options that affect a segment's start and length.
     let segment = Segment::<K>::for_any_call(&params.call, segment_index).along_axis(params.axis);
     let mask = EligibilityMask::for_segment(segment);
 
-    // A *tile* covers one mask word (32 keys) per thread. An empty segment still has one tile, so that a
-    // block records that it has no keys.
+    // An empty segment still has one tile, so that a block records that it has no keys.
     let tiles = segment.len().div_ceil(const { CollectMemory::keys_per_tile(THREADS) }).max(1);
     let tiles_per_part = tiles.div_ceil(blocks_per_segment);
     let part = thread::block_index() % blocks_per_segment;
@@ -68,7 +71,7 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &CollectParams) {
     // Count the eligible keys before this block's part. The reduction below adds up the threads' counts.
     let mut keys_before = 0;
     if !mask.call_mask.is_present && params.call.options.rewrite.skipped_key == 0 {
-        // Only the forced keys are ineligible, so nothing has to be loaded.
+        // Only the keys that are forced into the output are ineligible, so nothing has to be loaded.
         if thread::index() == 0 {
             keys_before = (first_tile * const { CollectMemory::keys_per_tile(THREADS) })
                 .min(mask.unforced_end)
@@ -146,6 +149,8 @@ unsafe fn collect_tile<K: Key, const THREADS: u32>(
     // SAFETY: the workspace has a slot for every key of every segment.
     let keys = unsafe { Global::<K>::new(destination.keys, u64::MAX) };
     let indices = Global::<u32>::new(destination.indices, u64::MAX);
+    // So far each thread has handled one mask word. Now a whole warp copies the keys of each word, one key
+    // per lane, so that the loads and stores coalesce.
     let mut word = thread::warp_index() * WORDS_PER_BATCH as u32;
     while word < THREADS {
         let bits: [u32; WORDS_PER_BATCH] = core::array::from_fn(|i| mask_words.load(word + i as u32));

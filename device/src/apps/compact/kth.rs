@@ -26,7 +26,7 @@ unsafe fn open_segment<'p, K: Key>(
     params: &'p KthParams,
     segment_index: u64,
 ) -> (Segment<'p, K>, SelectedPositions, impl Fn(u32) -> K::Ordered) {
-    // These constructors apply the options that affect where a segment starts and how long it is.
+    // `for_any_call` and `along_axis` apply the options that affect a segment's start and length.
     let segment = Segment::<K>::for_any_call(&params.call, segment_index).along_axis(params.axis);
     let position_rows = (params.selected, params.selected_pitch);
     let selected = SelectedPositions::for_segment(&segment, segment_index, &params.collected, position_rows);
@@ -37,7 +37,7 @@ unsafe fn open_segment<'p, K: Key>(
             selected.collected_start.saturating_add(selected.collected_count.into()),
         )
     };
-    // If the call skips a key value, `collect` has already converted the keys to ordered keys.
+    // If the call must never select −∞, `collect` has already converted the keys to ordered keys.
     let (start, key_order, is_rewritten) = (
         selected.collected_start,
         KeyOrder::from_params(&params.call),
@@ -60,7 +60,7 @@ const ITEMS_PER_BATCH: usize = 4;
 ///
 /// The kernel must be launched with [`KthParams::find_blocks_per_segment`] blocks of `THREADS` threads per
 /// segment, and [`CollectMemory::kth_shared_bytes`] of dynamic shared memory. `params` must describe live
-/// device memory.
+/// device memory, and the selection from the collected keys must have run.
 #[inline(always)]
 pub unsafe fn find_kth_key<K: Key, const THREADS: u32>(params: &KthParams) {
     let find_blocks = params.find_blocks_per_segment.max(1);
@@ -92,6 +92,7 @@ pub unsafe fn find_kth_key<K: Key, const THREADS: u32>(params: &KthParams) {
             break;
         }
     }
+    // The two reductions need up to 8 bytes per element for keys, and 4 for positions.
     const { assert!(12 * extremes_scratch_len(THREADS) <= CollectMemory::kth_shared_bytes(THREADS)) };
     // SAFETY: the launch provides the shared memory, as the assertion above checks.
     let scratch = unsafe { Shared::carve(0, const { extremes_scratch_len(THREADS) }) };
@@ -156,6 +157,7 @@ pub unsafe fn count_better_and_ties<K: Key, const THREADS: u32>(params: &KthPara
         ties += u32::from(key == kth);
     }
     let scratch_words = const { block_reduce_scratch_words(THREADS) };
+    // Each of the two sums has its own scratch region, so no barrier is needed between them.
     let add_to_output = |scratch_index: u32, sum: u32, counts_address: u64| {
         // SAFETY: the launch provides the shared memory.
         let scratch = unsafe { Shared::carve(4 * scratch_words * scratch_index, scratch_words) };

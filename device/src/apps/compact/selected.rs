@@ -27,7 +27,9 @@ impl SelectedPositions {
     ///
     /// # Safety
     ///
-    /// A selection from `collected` must have written its positions to `rows_address`, with this pitch.
+    /// `segment` must be segment `segment_index` of the call, and `collected` must describe live device
+    /// memory. Before any element of `positions` is loaded, a selection from `collected` must have written
+    /// its positions to `rows_address`, with this pitch.
     #[inline(always)]
     pub(super) unsafe fn for_segment<K: Key>(
         segment: &Segment<'_, K>,
@@ -36,7 +38,8 @@ impl SelectedPositions {
         (rows_address, pitch): (u64, u64),
     ) -> Self {
         let segments = u64::from(segment.num_segments());
-        // `spans` holds the range of each segment's collected keys. It is absent if no key was dropped.
+        // `spans` holds the starts of all segments' collected keys, followed by their ends. Its address is 0
+        // if no key was dropped.
         let (collected_start, collected_end) = if collected.spans == 0 {
             let start = segment_index.wrapping_mul(collected.pitch);
             (start, start.wrapping_add(segment.len().into()))
@@ -50,7 +53,8 @@ impl SelectedPositions {
         let (forced_first, forced_last) = segment.params.options.eligibility.forced_counts(segment.len());
         let selected_count = collected_count.min(output_len.saturating_sub(forced_first + forced_last));
         let row_address = rows_address.wrapping_add(segment_index.wrapping_mul(pitch).wrapping_mul(4));
-        // SAFETY: the selection kernel has written `selected_count` positions to this row.
+        // SAFETY: the caller loads from this row only if the selection kernel has written its
+        // `selected_count` positions there.
         let positions = unsafe { Global::new(row_address, selected_count.into()) };
         // SAFETY: the array is read only if its address is not 0, and it then has one index per collected
         // key.

@@ -1,8 +1,10 @@
-//! Selects from a few short columns inside the launch that [writes](super::write_items) their items.
-//! Transposing the columns and selecting from the copy would take two more launches.
+//! Selects from a few short *columns*, which are segments that are interleaved in memory, inside the launch
+//! that [writes](super::write_items) their items. Transposing the columns and selecting from the copy would
+//! take two more launches.
 //!
-//! A block fully sorts its columns, side by side in shared memory. Each column has two elements per thread,
-//! so a step of the bitonic sort is one compare-and-swap for each thread.
+//! A block fully sorts its columns, side by side in shared memory. A *slot* of that memory holds one item.
+//! Each column has two slots for each of its threads, so a step of the bitonic sort is one compare-and-swap
+//! for each thread.
 
 use crate::arch::thread::{self, WARP_SIZE};
 use crate::arch::{block, opaque, warp};
@@ -108,12 +110,13 @@ impl<W: OrderedKey> ShortColumn<W> {
     /// All threads of the block must call this function together.
     #[inline(always)]
     unsafe fn sort_columns(self) {
-        // Performs this thread's compare-and-swap between two adjacent ranges of `half` slots. The XOR of the
-        // two slot numbers is `xor_mask`.
+        // Performs this thread's compare-and-swap between a pair of adjacent ranges of `half` slots. It
+        // compares slot `low` of the lower range with slot `low ^ xor_mask` of the upper range.
         let exchange = |half: u32, xor_mask: u32| {
             // An item with a 64-bit key is stored in two arrays, so it needs two addresses. Without `opaque`,
             // the compiler would compute the addresses of all steps in advance, and run out of registers.
             let thread_index = if W::BYTES == 8 { opaque(thread::index()) } else { thread::index() };
+            // Double the bits from `half` upwards, so that the threads skip the upper range of each pair.
             let low = thread_index + (thread_index & !(half - 1));
             self.items.compare_and_swap(low, low ^ xor_mask);
         };

@@ -1,7 +1,8 @@
 //! Copies interleaved segments, such as the columns of a matrix, to rows in the workspace.
 //!
 //! A block moves one [tile](TransposeTile) through shared memory. Adjacent threads load keys of adjacent
-//! segments, and store adjacent keys of one segment, so both loads and stores use whole sectors.
+//! segments, and store adjacent keys of one segment, so both loads and stores use whole 32-byte memory
+//! sectors.
 
 use crate::arch::global::Global;
 use crate::arch::shared::Shared;
@@ -32,6 +33,7 @@ struct TileExtent {
 #[inline(always)]
 pub unsafe fn run<K: Key>(params: &TransposeParams) {
     let (tile, extent) = (params.tile, block_tile_extent(params));
+    // The tile holds raw keys. The type of an ordered key only serves to widen narrow keys to a whole word.
     let shared_tile = Shared::<K::Ordered>::carve(0, tile.width() * tile.pitch);
     load_tile::<K>(params, extent, shared_tile);
     block::sync();

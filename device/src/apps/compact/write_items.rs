@@ -31,7 +31,7 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &WriteItemsParams) {
     if segment_index > last_segment && !sorts_in_block {
         return;
     }
-    // These constructors apply the options that affect where a segment starts and how long it is.
+    // `for_any_call` and `along_axis` apply the options that affect a segment's start and length.
     let segment = Segment::<K>::for_any_call(call, segment_index.min(last_segment)).along_axis(params.axis);
     let column = ShortColumn::<K::Ordered>::for_thread(params);
     if sorts_in_block {
@@ -53,7 +53,7 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &WriteItemsParams) {
         stride: params.axis.inner_size.into(),
     };
     let threads = 1u32.wrapping_shl(params.threads_log2);
-    let index_of = |offset: u32| {
+    let index_at_offset = |offset: u32| {
         if sorts_in_block {
             return column.selected_index(offset);
         }
@@ -64,7 +64,7 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &WriteItemsParams) {
     };
     let count = selected.positions.len() as u32;
     // Each thread writes one item per iteration. `finish_row` then writes the padding and the item count.
-    segment.write_row::<1>(row, thread_rank, threads, OutputPart::whole(count), index_of);
+    segment.write_row::<1>(row, thread_rank, threads, OutputPart::whole(count), index_at_offset);
     segment.finish_row(row, thread_rank, threads, count);
 }
 

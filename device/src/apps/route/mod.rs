@@ -1,4 +1,5 @@
-//! Group-limited expert routing for mixture-of-experts models, as in DeepSeek-V3.
+//! Group-limited expert routing for mixture-of-experts models, as in DeepSeek-V3. In this module, a *group*
+//! is a set of adjacent experts, not a set of blocks.
 //!
 //! 1. *Score.* A token's logits are converted to scores. Adding the bias gives the *keys*, which are encoded
 //!    so that the smallest is the best.

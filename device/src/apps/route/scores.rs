@@ -32,7 +32,9 @@ pub(super) struct LaneExpertRange {
 ///
 /// # Safety
 ///
-/// * All 32 lanes must call this function together, and `may_shift` must return the same value in all lanes.
+/// * All 32 lanes must call this function together, with the same `scoring`. `may_shift` must return the same
+///   value in all lanes.
+/// * The lanes' ranges must cover each of the experts `0..total` exactly once, with at most `ITEMS` per lane.
 /// * Nothing else may be using the first 33 × `ITEMS` words of `scratch`. They are free again on return.
 #[inline(always)]
 pub(super) unsafe fn compute_scores<const ITEMS: usize>(

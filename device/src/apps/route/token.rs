@@ -36,8 +36,9 @@ impl<'p> RouterToken<'p> {
         Self { params, index }
     }
 
-    /// Returns whether the batch may contain tokens that only pad it, because the call has padding flags or
-    /// reads its number of real tokens from device memory. The result is the same for all tokens.
+    /// Returns whether the batch may contain *padding tokens*, which only fill it up and get no experts. That
+    /// is possible if the call has padding flags, or reads its number of real tokens from device memory. The
+    /// result is the same for all tokens.
     #[inline(always)]
     pub(super) fn may_be_padding(self) -> bool {
         self.params.padding_flags != 0 || self.params.unpadded_tokens.form != ScalarForm::Immediate
@@ -88,8 +89,8 @@ impl<'p> RouterToken<'p> {
     ///
     /// # Safety
     ///
-    /// * All 32 lanes must call this function together. Lane `l` must pass the expert of rank
-    ///   min(`l`, k − 1).
+    /// * All 32 lanes must call this function together. All of them must pass the same `has_infinite_logit`,
+    ///   and lane `l` must pass the expert of rank `min(l, k - 1)`.
     /// * Nothing else may be using the first 33 words of `scratch`.
     #[inline(always)]
     pub(super) unsafe fn write(self, selected: ScoredExpert, has_infinite_logit: bool, scratch: Shared<u32>) {
@@ -164,6 +165,7 @@ impl<'p> RouterToken<'p> {
 #[inline(always)]
 unsafe fn sum_first_k_lanes(k: u32, score: f32) -> f32 {
     let (term, mut sum) = (if thread::lane() < k { score.to_bits() } else { 0 }, 0.0);
+    // Test for the end only after every eight lanes. The lanes from `k` on contribute 0.
     for chunk in 0..WARP_SIZE / 8 {
         for i in 0..8 {
             sum += f32::from_bits(warp::shuffle(FULL_MASK, term, 8 * chunk + i));

@@ -24,7 +24,8 @@ use core::array::from_fn;
 pub(super) const MIN_SURVIVAL_CHANCE: f32 = 0.7;
 
 /// After this many races, the row falls back to a cutoff search. At [`MIN_SURVIVAL_CHANCE`], that happens in
-/// one row out of 30,000.
+/// about one row out of 30,000. It is this rare because each race also leaves out all tokens after the
+/// previous winner, so each winner is more likely to survive than the one before.
 const MAX_RACES: u32 = 5;
 
 /// Samples a token by rejection sampling, starting with a race among the tokens whose sort key is at most
@@ -95,7 +96,8 @@ unsafe fn check_winner_and_backup<K: Scalar>(
     (winner, backup_logit): (BestContender, f32),
     slot: GroupReductionSlot,
 ) -> [CheckOutcome; 2] {
-    // The arrays hold the sums of the tokens that come before the winner, and before the backup.
+    // In each array, element 0 sums the tokens that come before the winner, and element 1 those that come
+    // before the backup.
     let (mut total_weight, mut weight_before, mut tokens_before) = (0.0, [0.0; 2], [0u32; 2]);
     let may_precede_winner = thread_best_logit >= winner.logit;
     let must_count = may_precede_winner & check.has_top_k(logits.length());
@@ -148,9 +150,9 @@ unsafe fn check_winner_and_backup<K: Scalar>(
     const FRACTION_BITS: u32 = 27;
     let [total_weight, before_winner, before_backup] = [total_weight, weight_before[0], weight_before[1]]
         .map(|sum| (sum * (1 << FRACTION_BITS) as f32) as u64);
-    // The two counts share one 64-bit sum. Each thread clamps its counts to `THREADS`, so that the low count
-    // cannot overflow into the high one. A clamped count still exceeds `k`, which is all that the check needs
-    // to know.
+    // The two counts share one 64-bit sum, in which the winner's count starts at bit `FRACTION_BITS`. Each
+    // thread clamps its counts to `THREADS`, so that the low count cannot overflow into the high one. A
+    // clamped count still exceeds `k`, which is all that the check needs to know.
     let packed_counts =
         u64::from(tokens_before[0].min(THREADS)) << FRACTION_BITS | u64::from(tokens_before[1].min(THREADS));
     let [total_weight, before_winner, before_backup, packed_counts] =

@@ -55,7 +55,8 @@ pub unsafe fn run<K: Scalar>(params: &FilterParams) {
     });
 }
 
-/// Runs the [filter steps](super::steps), starting with `step`, and returns the row's cutoff.
+/// Runs the [filter steps](super::steps), starting with `step`, and returns the row's cutoff. `keeps_ties`
+/// returns whether top-k also keeps the tokens that tie with the k-th token.
 ///
 /// # Safety
 ///

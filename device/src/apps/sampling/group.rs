@@ -47,7 +47,8 @@ mod blocks {
     }
 }
 
-/// The group operations for a single block.
+/// The group operations for a single block. The split barrier (`arrive_relaxed` and `wait`) only ensures that
+/// the other blocks have started, so here it does nothing.
 #[cfg(not(feature = "cluster"))]
 mod blocks {
     use crate::arch::Scalar;

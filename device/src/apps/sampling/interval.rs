@@ -1,4 +1,7 @@
 //! Closed intervals of logits, and their subdivision into *parts*. A histogram has one bucket for each part.
+//!
+//! The parts are computed from [*descending keys*](to_descending_key), which number the `f32` values
+//! consecutively from the largest to the smallest.
 
 use super::reduction::GroupReductionSlot;
 use super::tile::LogitTile;

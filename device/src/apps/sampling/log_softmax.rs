@@ -28,10 +28,11 @@ pub unsafe fn run<K: Scalar>(params: &LogSoftmaxParams) {
         RowLogits::<K>::for_group(&params.logit_rows, params.is_bf16).with_absent_as_negative_infinity();
     let logits = logits.with_optional_ids([params.ids, params.id_pitch], group::row());
     let output = LogSoftmaxOutput::for_row(params, &logits, group::row());
-    // The group's threads take the row's output tokens in turn. A *rank* is a position among those tokens.
-    let first_rank = group::rank() * THREADS + thread::index();
+    // The threads of the group take the row's output tokens in turn. This is the index of the thread's first
+    // one.
+    let first_output = group::rank() * THREADS + thread::index();
     // Load this logit before the pass, so that the pass hides the load's latency.
-    let first_logit = output.logit(first_rank);
+    let first_logit = output.logit(first_output);
     // A sampling kernel may have passed on the largest logit. After a selection, the first output token has
     // it.
     let known_best_logit = match params.passed_logit {
@@ -56,7 +57,7 @@ pub unsafe fn run<K: Scalar>(params: &LogSoftmaxParams) {
     // Every thread may read the row's first output above. The barrier in this reduction ensures that all of
     // them have done so before `write` overwrites that output.
     let total = WideSum(total_slot.sum_each_u64(total.normalized().0));
-    output.write((softmax, total), (first_rank, first_logit), group::width() * THREADS);
+    output.write((softmax, total), (first_output, first_logit), group::width() * THREADS);
 }
 
 /// One row's outputs: the tokens that the previous kernel wrote, and their log-probabilities.
@@ -109,51 +110,57 @@ impl<'p, K: Scalar> LogSoftmaxOutput<'p, K> {
     }
 
     #[inline(always)]
-    fn token_word_offset(&self, rank: u32) -> u64 {
-        u64::from(rank) * u64::from(self.params.words_per_token)
+    fn token_word_offset(&self, output_index: u32) -> u64 {
+        u64::from(output_index) * u64::from(self.params.words_per_token)
     }
 
-    /// Returns the logit of the row's output token number `rank`. The result is −∞ if there is no such token,
-    /// or if its logit is NaN.
+    /// Returns the logit of the token at `output_index` in the row's output. The result is −∞ if there is no
+    /// such token, or if its logit is NaN.
     #[inline(always)]
-    pub(super) fn logit(&self, rank: u32) -> f32 {
+    pub(super) fn logit(&self, output_index: u32) -> f32 {
         let LogSoftmaxParams { k, first_id, passed_logit, .. } = *self.params;
-        let logit = if passed_logit == PassedLogit::Sampled && rank == 0 {
+        let logit = if passed_logit == PassedLogit::Sampled && output_index == 0 {
             self.passed_logit()
         } else {
-            // A rank from `k` on is not loaded, and yields `NO_TOKEN`.
-            let token = self.token_words.load_once_if_below(self.token_word_offset(rank), rank, k, NO_TOKEN);
+            // An index from `k` on is not loaded, and yields `NO_TOKEN`.
+            let token = self.token_words.load_once_if_below(
+                self.token_word_offset(output_index),
+                output_index,
+                k,
+                NO_TOKEN,
+            );
             self.logits.load_logit(token.wrapping_sub(first_id))
         };
         if is_above_neg_infinity(logit) { logit } else { f32::NEG_INFINITY }
     }
 
-    /// Writes the log-probabilities of the output tokens `first_rank`, `first_rank + step`, and so on, and
-    /// replaces each token whose logit is −∞ or NaN with −1. `first_logit` is the [`logit`](Self::logit) at
-    /// `first_rank`. The thread whose `first_rank` is 0 also writes the log-sum-exp.
+    /// Writes the log-probabilities of the tokens at the output indices `first_output`,
+    /// `first_output + step`, and so on, and replaces each token whose logit is −∞ or NaN with −1.
+    /// `first_logit` is the [`logit`](Self::logit) at `first_output`. The thread whose `first_output` is 0
+    /// also writes the log-sum-exp. `total` is the sum of the row's softmax terms.
     #[inline(always)]
     pub(super) fn write(
         &self,
         (softmax, total): (Softmax<impl Fn(f32, f32, f32) -> f32 + Copy>, WideSum),
-        (first_rank, first_logit): (u32, f32),
+        (first_output, first_logit): (u32, f32),
         step: u32,
     ) {
         let LogSoftmaxParams { k, words_per_token, log_sum_exps, .. } = *self.params;
-        if first_rank >= k.max(1) {
+        if first_output >= k.max(1) {
             return;
         }
         let log_softmax = softmax.to_log_softmax(total);
-        for rank in strided(first_rank, k, step) {
-            let logit = if rank == first_rank { first_logit } else { self.logit(rank) };
-            self.log_probabilities.store(rank.into(), log_softmax.log_probability(logit).to_bits());
+        for output_index in strided(first_output, k, step) {
+            let logit = if output_index == first_output { first_logit } else { self.logit(output_index) };
+            self.log_probabilities.store(output_index.into(), log_softmax.log_probability(logit).to_bits());
             if !is_above_neg_infinity(logit) {
                 // Write the token's first and last words, which are the same word for a 32-bit token.
-                self.token_words.store(self.token_word_offset(rank), NO_TOKEN);
+                self.token_words.store(self.token_word_offset(output_index), NO_TOKEN);
                 self.token_words
-                    .store(self.token_word_offset(rank) + u64::from(words_per_token) - 1, NO_TOKEN);
+                    .store(self.token_word_offset(output_index) + u64::from(words_per_token) - 1, NO_TOKEN);
             }
         }
-        if (first_rank == 0) & (log_sum_exps != 0) {
+        if (first_output == 0) & (log_sum_exps != 0) {
             // SAFETY: the caller of `for_row` guarantees that `params` describes live device memory with this
             // row.
             let out = unsafe { Global::<u32>::new(log_sum_exps + 4 * u64::from(self.row), 1) };

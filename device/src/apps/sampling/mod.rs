@@ -26,9 +26,10 @@
 //! | rule | a row's temperature, min-p, top-p and best logit, as a [`SamplingRule`] |
 //! | weight | a token's probability, relative to that of the most likely token |
 //! | fixed-point weight | a weight [as an integer](SamplingRule::fixed_weight), so that sums are exact |
+//! | descending key | a float [as an integer](cluster_topk_abi::logits::to_descending_key) that is smaller for a larger float |
 //! | sort key | [an integer](SamplingRule::sort_key) that orders tokens by descending logit, and then by column. A smaller sort key is better |
 //! | survivors | the tokens that top-k, top-p and min-p all keep |
-//! | cutoff | the largest sort key that top-k and top-p keep |
+//! | cutoff | the largest sort key that top-k and top-p keep. The cutoff `u64::MAX` keeps all tokens |
 //! | limit | an [upper limit](cluster_topk_abi::sampling::CutoffLimit) on the count and the total weight of the best tokens |
 //! | cutoff token | the first token, from best to worst, at which the running count or weight exceeds a limit. Top-k and top-p keep the tokens up to and including this one |
 //! | race entry | [an integer](SamplingRule::race_entry) that orders tokens by descending score, so the smallest entry wins |
@@ -88,11 +89,11 @@ const NO_TOKEN: u32 = u32::MAX;
 /// The block size of the kernels that read whole rows.
 const THREADS: u32 = SamplingParams::MAX_THREADS;
 
-/// Writes the id of a row's `winner`. One thread per row calls it.
+/// Writes the id of the `winner` of a row's race. One thread per row calls this function.
 ///
-/// If log-probabilities are requested, it also writes either the winner's `log_probability` among the
-/// survivors, or a logit that the log-softmax kernel needs next (see [`PassedLogit`]). `best_logit` is the
-/// largest logit that the mask allows.
+/// If log-probabilities are requested, the function also writes either the winner's `log_probability` among
+/// the survivors, or a logit that the log-softmax kernel needs next (see [`PassedLogit`]). `best_logit` is
+/// the largest logit that the mask allows.
 ///
 /// # Safety
 ///

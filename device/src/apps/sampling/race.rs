@@ -34,11 +34,13 @@ pub(super) struct BestContender {
 }
 
 impl BestContender {
+    /// The initial value, which every real contender beats.
     pub(super) const NONE: Self =
         Self { race_entry: ExponentialRace::NO_ENTRY, logit: f32::NEG_INFINITY, token: NO_TOKEN };
 
-    /// Computes a survivor's exact score, and keeps the survivor if it beats the current best. Columns with
-    /// the same id can have the same race entry, in which case the smaller sort key wins.
+    /// Computes the exact score of the survivor in column `token`, and keeps the survivor if it beats the
+    /// current best. Columns with the same id can have the same race entry, in which case the smaller sort
+    /// key wins.
     #[inline(always)]
     pub(super) fn consider(
         &mut self,
@@ -125,8 +127,11 @@ impl RaceFavorite {
     }
 
     /// Returns the score threshold of a block or a team: the highest lower bound among its threads'
-    /// favourites that [may win](SamplingRule::may_win). `id` is the id of this thread's favourite, and
-    /// `reduce_min` must return the minimum of its argument over those threads.
+    /// favourites that [may win](SamplingRule::may_win). A token whose upper bound is below the threshold
+    /// cannot win.
+    ///
+    /// `id` is the id of this thread's favourite. `reduce_min` must return the minimum of its argument over
+    /// the block or team.
     #[inline(always)]
     pub(super) fn score_threshold(
         self,
@@ -155,8 +160,9 @@ const THREAD_BEST_LOGIT_ARRAY: u32 = 4;
 /// registers for it.
 pub(super) struct WholeRowRace<'p> {
     params: &'p SamplingParams,
-    /// The row's [random key](ExponentialRace::key), from which each token's random number is derived.
-    key: SharedRegion<u32>,
+    /// The row's [random key](ExponentialRace::key), from which each token's random number is derived. It has
+    /// four words.
+    random_key: SharedRegion<u32>,
     /// Five arrays with one word per thread. The first four hold the fields of the thread's [`RaceFavorite`],
     /// in order, and the fifth holds the thread's largest logit.
     favorites: SharedRegion<u32>,
@@ -165,8 +171,8 @@ pub(super) struct WholeRowRace<'p> {
 }
 
 impl<'p> WholeRowRace<'p> {
-    /// Creates the race for this group's row. One thread computes the random key, while the control thread
-    /// loads the row's other parameters. The two are in different warps, so that their work overlaps.
+    /// Creates the race for this group's row. The last thread of the second-last warp computes the random
+    /// key. Meanwhile the control thread, which is in the last warp, loads the row's other parameters.
     ///
     /// # Safety
     ///
@@ -174,15 +180,15 @@ impl<'p> WholeRowRace<'p> {
     /// device memory. Each thread must call this once, and a block barrier must precede any use of the key.
     #[inline(always)]
     pub(super) unsafe fn new(params: &'p SamplingParams, threshold_slot: BlockReductionSlot) -> Self {
-        let mut key = SharedRegion::new(CutoffSearchLayout::RACE_KEY_OFFSET, 4);
+        let mut random_key = SharedRegion::new(CutoffSearchLayout::RACE_KEY_OFFSET, 4);
         // `rematerialize::thread_index` is the thread's index, hidden from the optimiser to save registers.
         if rematerialize::thread_index() == THREADS - 1 - WARP_SIZE {
-            let words = key.get_mut();
+            let words = random_key.get_mut();
             (0..).zip(&race_for_row(params, group::row()).key).for_each(|(i, &word)| words.store(i, word));
         }
         Self {
             params,
-            key,
+            random_key,
             favorites: SharedRegion::new(CutoffSearchLayout::FAVORITES_OFFSET, 5 * THREADS),
             threshold_slot,
         }
@@ -190,7 +196,7 @@ impl<'p> WholeRowRace<'p> {
 
     #[inline(always)]
     fn load_race(&self) -> ExponentialRace {
-        let words = self.key.get();
+        let words = self.random_key.get();
         ExponentialRace { key: from_fn(|i| words.load(i as u32)), first_id: self.params.first_id }
     }
 
@@ -202,7 +208,8 @@ impl<'p> WholeRowRace<'p> {
     ///
     /// # Safety
     ///
-    /// The conditions of [`RowLogits::find_extremes`] apply.
+    /// The conditions of [`RowLogits::find_extremes`] apply. If a `temperature` is given, a block barrier
+    /// must have followed [`new`](Self::new), because the pass then reads the random key.
     #[inline(always)]
     pub(super) unsafe fn first_pass<K: Scalar>(
         &mut self,
@@ -292,7 +299,8 @@ impl<'p> WholeRowRace<'p> {
     /// # Safety
     ///
     /// The whole group must call this together, after the first pass. `cutoff` must not exceed the cutoff of
-    /// an earlier call, unless the logits have changed.
+    /// an earlier call, unless the logits have changed. The reason is that the favourites are reused, and an
+    /// earlier call may have chosen them only among the tokens within its own cutoff.
     #[inline(always)]
     pub(super) unsafe fn find_winner<K: Scalar>(
         &mut self,
@@ -306,6 +314,7 @@ impl<'p> WholeRowRace<'p> {
             .map(|array| f32::from_bits(self.load_thread_word(array)));
         let mut favorite =
             RaceFavorite { token: self.load_thread_word(TOKEN_ARRAY), logit, upper_bound, runner_up_bound };
+        // A thread whose logits are all too low to win reads no tiles.
         let tiles = if self.thread_best_logit() >= min_logit { tiles } else { 0 };
         if favorite.token == RaceFavorite::UNKNOWN.token {
             favorite = RaceFavorite::EMPTY;
@@ -318,6 +327,7 @@ impl<'p> WholeRowRace<'p> {
             });
             self.store_favorite(favorite);
         }
+        // Each earlier call has ended with another reduction, whose barrier has freed this slot.
         let threshold_slot = self.threshold_slot.reuse_without_sync();
         let favorite_id = logits.id(favorite.token);
         let threshold = favorite.score_threshold((rule, cutoff), (bounds, favorite_id), |key| {
@@ -345,6 +355,7 @@ impl<'p> WholeRowRace<'p> {
                     let token = first_token + item * WARP_SIZE;
                     consider(logit, token, logits.id(token));
                 });
+                // The pass's bitmask of flagged tiles is not needed.
                 false
             });
         } else if is_contender(favorite.logit, favorite.upper_bound) {

@@ -81,7 +81,7 @@ impl BlockReductionSlot {
     ///
     /// # Safety
     ///
-    /// The whole block must call this together, and `threads` must be the block size.
+    /// The whole block must call this together. `threads` must be the block size, and a multiple of 32.
     #[inline(always)]
     pub(super) unsafe fn exchange_between_warps<const N: usize>(
         self,
@@ -109,7 +109,7 @@ impl BlockReductionSlot {
     ///
     /// # Safety
     ///
-    /// The whole block must call this together, and `threads` must be the block size.
+    /// The whole block must call this together. `threads` must be the block size, and a multiple of 32.
     #[inline(always)]
     pub(super) unsafe fn reduce_min(self, threads: u32, value: u32) -> u32 {
         let [warp_min] =
@@ -121,7 +121,7 @@ impl BlockReductionSlot {
     ///
     /// # Safety
     ///
-    /// The whole block must call this together, and `threads` must be the block size.
+    /// The whole block must call this together. `threads` must be the block size, and a multiple of 32.
     #[inline(always)]
     pub(super) unsafe fn reduce_min_u64(self, threads: u32, value: u64) -> u64 {
         warp_min_u64(self.exchange_between_warps(threads, [warp_min_u64(value)], u64::MAX)[0])
@@ -131,7 +131,7 @@ impl BlockReductionSlot {
     ///
     /// # Safety
     ///
-    /// The whole block must call this together, and `threads` must be the block size.
+    /// The whole block must call this together. `threads` must be the block size, and a multiple of 32.
     #[inline(always)]
     pub(super) unsafe fn prefix_sums<const N: usize>(self, threads: u32, values: [u64; N]) -> [[u64; N]; 2] {
         let thread = rematerialize::thread_index();
@@ -144,6 +144,8 @@ impl BlockReductionSlot {
             }
             sums
         };
+        // Scan within each warp, and then scan the warps' totals. In the second scan, lane `i` stands for
+        // warp `i`.
         let lane_prefix = warp_inclusive_scan(values);
         let warp_totals = self.exchange_between_warps(threads, lane_prefix, 0);
         let warp_prefix = warp_inclusive_scan(warp_totals);
@@ -203,6 +205,10 @@ impl GroupReductionSlot {
     /// Returns `(result, [warp results, block results])`. Lane `i` gets the partial result of warp `i` of its
     /// block, and the partial result of block `i`. If the group is a single block, the block results are
     /// `neutral`.
+    ///
+    /// # Safety
+    ///
+    /// The conditions of [`GroupReductionSlot`] apply.
     #[inline(always)]
     unsafe fn reduce_each<const N: usize>(
         self,
@@ -235,7 +241,12 @@ impl GroupReductionSlot {
         (reduce_in_warp(block_results), [warp_results, block_results])
     }
 
-    /// Works like [`reduce_each`](Self::reduce_each), for a single value.
+    /// Reduces a single value over the group, like [`reduce_each`](Self::reduce_each). Returns
+    /// `(result, [warp result, block result])`.
+    ///
+    /// # Safety
+    ///
+    /// The conditions of [`GroupReductionSlot`] apply.
     #[inline(always)]
     unsafe fn reduce(self, value: u64, neutral: u64, reduce_in_warp: impl Fn(u64) -> u64) -> (u64, [u64; 2]) {
         let ([result], [[warp_result], [block_result]]) =

@@ -1,5 +1,6 @@
 //! Loads the logits of a row, applying the mask and the ids, and makes passes over them. All blocks that
-//! share the row take part in a pass.
+//! share the row take part in a pass, in which each thread reads its own [tiles](super::tile) of eight
+//! logits.
 
 use super::interval::LogitInterval;
 use super::reduction::{BlockReductionSlot, GroupReductionSlot};
@@ -341,7 +342,8 @@ impl<'p, K: Scalar> RowLogits<'p, K> {
         }
     }
 
-    /// Returns the lowest token whose logit is `best_logit`, the row's largest logit.
+    /// Returns the lowest token whose logit is `best_logit`, the row's largest logit. `thread_best_logit` is
+    /// the largest of this thread's logits, so that only the threads that have such a token read their tiles.
     ///
     /// # Safety
     ///
@@ -442,6 +444,7 @@ impl<'p, K: Scalar> RowLogits<'p, K> {
             (_, true) => 0xff80,
             (_, false) => 0xfc00,
         };
+        // All ones is a NaN in every float type.
         K::truncate(if self.is_absent_nan { u64::MAX } else { negative_infinity })
     }
 
@@ -462,11 +465,13 @@ impl<'p, K: Scalar> RowLogits<'p, K> {
                     0,
                 )
             };
+            // The items are 32 tokens apart, so they have the same bit in consecutive words of the mask.
             item_mask_where(from_fn(word), |word| word >> (first_token % 32) & 1)
         });
         if self.has_empty_slots {
             allowed &= item_mask_where(self.load_tile_ids(first_token), |id| (id != NO_TOKEN).into());
         }
+        // If the logits are contiguous and the tile's last item is within the row, the loads need no tests.
         let bits: LogitTile<K> = if stride == 1 && (ITEMS_PER_TILE - 1) * WARP_SIZE < remaining {
             from_fn(|item| {
                 self.elements.load_once(u64::from(first_token) + item as u64 * u64::from(WARP_SIZE))

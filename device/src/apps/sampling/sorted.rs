@@ -79,7 +79,8 @@ impl<'p, K: Scalar> SortedCandidateRow<'p, K> {
 /// # Safety
 ///
 /// The kernel must be launched with one block of [`SamplingParams::threads`] threads per row, and at least
-/// [`SamplingParams::REDUCTION_BYTES`] of dynamic shared memory. `params` must describe live device memory.
+/// [`SamplingParams::REDUCTION_BYTES`] of dynamic shared memory. If top-p refers to the whole vocabulary, the
+/// block must have [`SamplingParams::MAX_THREADS`] threads. `params` must describe live device memory.
 #[inline(always)]
 pub unsafe fn run<K: Scalar>(params: &SamplingParams) {
     let row = SortedCandidateRow::<K>::for_block(params);

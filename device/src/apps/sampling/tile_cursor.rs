@@ -1,6 +1,8 @@
-//! Maps the tiles of a long row to threads, and iterates over a subset of a thread's tiles. The row is dealt
-//! out to the group's warps round-robin, so every block gets an equal portion of every part of the
-//! vocabulary.
+//! Maps the [tiles](super::tile) of a long row to threads, and iterates over a subset of a thread's tiles.
+//!
+//! The row is cut into pieces of 256 tokens, which a warp covers with one tile per lane. The pieces go to the
+//! warps round-robin: first to warp 0 of each block of the [group], then to warp 1 of each block, and so on.
+//! Every block therefore gets an equal portion of every part of the vocabulary.
 
 use super::tile::{ITEMS_PER_TILE, TOKENS_PER_WARP_TILE};
 use super::{THREADS, group};

@@ -29,14 +29,19 @@ impl<T> fmt::Debug for Global<T> {
 impl<T: Scalar> Global<T> {
     /// Returns a handle to the `len` elements at `address`.
     ///
+    /// Creating a handle accesses no memory, and only the emulator checks indices against the length. Code
+    /// that has no length at hand passes `u64::MAX`.
+    ///
     /// # Safety
     ///
-    /// The elements must be in this GPU's memory for as long as the kernel runs, and `address` must be a
-    /// multiple of the element size. All code that uses this handle, or a handle derived from it, must:
+    /// Every element that is accessed must be in this GPU's memory for as long as the kernel runs, and
+    /// `address` must be a multiple of the element size. All code that uses this handle, or a handle derived
+    /// from it, must:
     ///
     /// * keep its indices below the length;
-    /// * use a block or cluster barrier to separate each write from conflicting accesses by other threads.
-    ///   Atomic operations do not conflict with each other if their scope covers the threads involved.
+    /// * separate each write from conflicting accesses by other threads, either with a block or cluster
+    ///   barrier, or with fences and atomic operations. Atomic operations do not conflict with each other if
+    ///   their scope covers the threads involved.
     pub unsafe fn new(address: u64, len: u64) -> Self {
         Self { address, len, marker: PhantomData }
     }
@@ -51,8 +56,8 @@ impl<T: Scalar> Global<T> {
         self.len == 0
     }
 
-    /// Returns the `len` elements that begin at element `start`. `start + len` must not exceed the array's
-    /// length.
+    /// Returns the `len` elements that begin at element `start`. The result may extend past the end of this
+    /// array, but the elements there must not be accessed.
     pub fn slice(self, start: u64, len: u64) -> Self {
         Self { address: self.address(start), len, marker: PhantomData }
     }

@@ -78,6 +78,7 @@ impl<T: Scalar> Shared<T> {
         Shared { offset: self.offset, len: bytes / U::BYTES, marker: PhantomData }
     }
 
+    /// Returns the byte offset of element `index` in the block's shared memory.
     pub(super) fn offset(self, index: u32) -> u32 {
         self.offset.wrapping_add(index.wrapping_mul(T::BYTES))
     }
@@ -123,8 +124,10 @@ impl<T: Scalar> Shared<T> {
     }
 
     /// Appends `value` to a list if `value <= max`, and otherwise does nothing. This handle is the list's
-    /// write cursor: the value is stored in element 0, and the handle then advances by `step` elements. To
-    /// record the append, the bit `flag` is set in `flags`. These two are passed as the pair `(flags, flag)`.
+    /// write cursor: the value is stored in element 0, and the handle then advances by `step` elements.
+    ///
+    /// The last argument is a pair `(flags, flag)`. If the value is appended, the function also executes
+    /// `*flags |= flag`, so that the caller can tell which of its values are in the list.
     ///
     /// The instructions are predicated, so they need no branch.
     #[track_caller]

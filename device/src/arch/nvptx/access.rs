@@ -101,8 +101,10 @@ pub trait PredicatedLoad<S: Space>: Copy {
 /// Conditional stores to shared memory that use a predicate instead of a branch.
 pub trait PredicatedAppend: Copy {
     /// Appends `value` to a list if `value <= max`, and otherwise does nothing. `address` is the list's write
-    /// cursor, which advances by `step` bytes. To record the append, the bit `flag` is set in `flags`. These
-    /// two are passed as the pair `(flags, flag)`.
+    /// cursor, which advances by `step` bytes.
+    ///
+    /// The last argument is a pair `(flags, flag)`. If the value is appended, the function also executes
+    /// `*flags |= flag`.
     ///
     /// # Safety
     ///

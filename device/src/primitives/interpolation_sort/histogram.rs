@@ -17,7 +17,8 @@ pub struct BucketExtent {
 }
 
 impl BucketExtent {
-    /// Returns the fine bucket of an item whose estimated rank is `start + len × fraction / 2^32`.
+    /// Returns the bucket of the [fine histogram](super) for an item whose estimated rank is
+    /// `start + len × fraction / 2^32`.
     #[inline(always)]
     pub(super) fn fine_bucket(self, fraction: u32) -> u32 {
         (self.start + multiply_high(fraction, self.len)) / InterpolationSortLayout::ITEMS_PER_BUCKET
@@ -36,7 +37,7 @@ pub struct SortHistogram {
     /// of 4.
     buckets_per_thread: u32,
     scan_scratch: Shared<u32>,
-    /// The word in which a scan stores its [`kept_count`](Self::kept_count()).
+    /// The word in which a scan stores the [number of items that the sort keeps](Self::kept_count()).
     kept_count: Shared<u32>,
 }
 
@@ -90,8 +91,8 @@ impl SortHistogram {
     ///
     /// # Safety
     ///
-    /// All `threads` threads of the block must call this function together, after they have counted at least
-    /// `k` items in total.
+    /// All `threads` threads of the block must call this function together, with the same `k`, which must be
+    /// at least 1. They must have counted at least `k` items in total.
     #[inline(always)]
     pub unsafe fn scan(self, threads: u32, k: u32, max_allowed_len: u32) -> bool {
         block::sync();

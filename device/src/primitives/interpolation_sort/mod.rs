@@ -13,8 +13,8 @@
 //! The estimates never contradict the order of the items, so a poor estimate costs only time.
 //!
 //! A *scale* interpolates linearly between a smallest and a largest item. An item's *placement* is a word in
-//! a register that says where the item goes: it holds the item's bucket in one half, and its position in the
-//! other.
+//! a register that says where the item goes. Its contents change from step to step, and at the end it has the
+//! item's position in the list in its high half, and the item's fine bucket in its low half.
 
 mod histogram;
 mod rank;
@@ -197,10 +197,10 @@ impl<W: OrderedKey, const ITEMS: usize> InterpolationSorter<W, ITEMS> {
     ) -> [u32; ITEMS] {
         self.coarse.clear();
         let scale = self.compute_scale(count, last_index, |i| Some(item(i).0));
-        // At first, an item's placement has its coarse bucket in the high 16 bits, and its fractional
-        // position within that bucket in the low 16 bits. At the end, the placement is just the item's fine
-        // bucket. `opaque` makes the compiler extract the bucket again at each use, instead of keeping it in
-        // another register.
+        // At first, an item's placement is its fraction times the number of coarse buckets, in fixed point.
+        // The high 16 bits are therefore its coarse bucket, and the low 16 bits say how far along that bucket
+        // it is. On return, the placement is just the item's fine bucket. `opaque` makes the compiler extract
+        // the bucket again at each use, instead of keeping it in another register.
         let mut placements = [0; ITEMS];
         if Self::thread_has_items(count) {
             placements =
@@ -231,8 +231,9 @@ impl<W: OrderedKey, const ITEMS: usize> InterpolationSorter<W, ITEMS> {
         placements
     }
 
-    /// Returns the scale that spans the block's keys and the indices up to `last_index`. `ordered(i)` returns
-    /// the ordered key of this thread's item `i`, or `None` to leave that item out. Takes one block barrier.
+    /// Returns the scale that spans the block's keys and the indices up to `last_index`. The input has
+    /// `count` items. `ordered(i)` returns the ordered key of this thread's item `i`, or `None` to leave that
+    /// item out. Takes one block barrier.
     ///
     /// # Safety
     ///
@@ -286,8 +287,9 @@ impl<W: OrderedKey, const ITEMS: usize> InterpolationSorter<W, ITEMS> {
     ///
     /// # Safety
     ///
-    /// All threads of the block must call this function together. They must first call
-    /// [`clear_fine_histogram`](Self::clear_fine_histogram) and then pass a barrier.
+    /// All threads of the block must call this function together, with the same `count` and `k`. They must
+    /// first call [`clear_fine_histogram`](Self::clear_fine_histogram) and then pass a barrier. `k` must be
+    /// at least 1, and at least `k` items must be in buckets of the fine histogram, rather than discarded.
     #[inline(always)]
     pub unsafe fn assign_positions(
         &self,
@@ -316,8 +318,9 @@ impl<W: OrderedKey, const ITEMS: usize> InterpolationSorter<W, ITEMS> {
     ///
     /// # Safety
     ///
-    /// All threads of the block must call this function together. A barrier must have followed the last use
-    /// of the list.
+    /// All threads of the block must call this function together, after
+    /// [`assign_positions`](Self::assign_positions) and with the same `count`. A barrier must have followed
+    /// the last use of the list.
     #[inline(always)]
     pub unsafe fn store_items(
         &self,

@@ -1,5 +1,6 @@
-//! The last step of the interpolation sort, which finds the exact rank of each item in the list by counting.
-//! Once the list is complete, each thread can do this on its own.
+//! The last step of the interpolation sort, which finds the exact rank of each item. The sorter's list is
+//! already grouped by bucket, so an item's rank is the start of its bucket plus the number of better items in
+//! that bucket. Each thread can count these without the other threads.
 
 use super::{BucketExtent, InterpolationSorter};
 use crate::arch::{begin_stage, opaque, thread};
@@ -8,8 +9,8 @@ use crate::primitives::strided;
 use cluster_topk_abi::policy::InterpolationSortLayout;
 
 impl<W: OrderedKey, const ITEMS: usize> InterpolationSorter<W, ITEMS> {
-    /// Calls `visit(rank, ordered_key, index)` for this thread's portion of the `k` best items. Items that
-    /// are equal in both key and index get the same rank.
+    /// Calls `visit(rank, ordered_key, index)` for this thread's portion of the `k` best items.
+    /// [`sort`](Self::sort) must have run. Items that are equal in both key and index get the same rank.
     #[inline(always)]
     pub fn for_each_best(&self, k: u32, visit: impl Fn(u32, W, u32)) {
         begin_stage!("write");

@@ -74,6 +74,8 @@ impl<W: OrderedKey, const ITEMS: usize> InterpolationSorter<W, ITEMS> {
             let BucketExtent { start, len } = self.extent_at(chunk * WARP_SIZE + WARP_SIZE - 1);
             if len > OVERFULL_THRESHOLD && start / WARP_SIZE == chunk {
                 let (mut key_range, mut index_range) = ((W::WORST, W::BEST), (u32::MAX, 0));
+                // Each lane loads four items per iteration. Positions past the end of the bucket repeat its
+                // last item, which does not change the ranges.
                 for first in strided(0, len, 4 * WARP_SIZE) {
                     for i in 0..4 {
                         let position = start + (first + i * WARP_SIZE + thread::lane()).min(len - 1);
@@ -100,6 +102,7 @@ impl<W: OrderedKey, const ITEMS: usize> InterpolationSorter<W, ITEMS> {
     #[inline(always)]
     fn refined_bucket(&self, position: u32) -> u32 {
         let extent = self.extent_at(position);
+        // A bucket that is not overfull stays together, because all of its items get the fraction 0.
         let mut fraction = 0;
         if extent.len > OVERFULL_THRESHOLD {
             let scale = InterpolationScale::unpack(self.coarse.words.load16(4 * (extent.start / WARP_SIZE)));

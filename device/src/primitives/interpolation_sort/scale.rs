@@ -35,9 +35,12 @@ impl<W: OrderedKey> InterpolationScale<W> {
     /// Returns how far an item is along the scale, as a multiple of 2^−32.
     #[inline(always)]
     pub(super) fn fraction(self, (ordered, index): (W, u32)) -> u32 {
+        // Only the 32 leading bits of a 64-bit key difference fit in a fraction.
         let dropped_bits = if W::BYTES == 4 { 0 } else { self.key_bits.saturating_sub(32) };
         let key_part = ordered.wrapping_sub(self.min_key).shr(dropped_bits).low_u32();
         let index_part = index.wrapping_sub(self.first_index).wrapping_shl(self.index_leading_zeros);
+        // Concatenate the two parts. The shift then moves the leading bit of the largest key difference to
+        // bit 31.
         (u64::from(key_part) << 32 | u64::from(index_part)).wrapping_shr(self.key_bits - dropped_bits) as u32
     }
 

@@ -8,9 +8,10 @@
 //!    flips the sign bit of any other signed key.
 //! 2. An XOR with the *direction mask* reverses the order if the call selects the largest keys. The mask is
 //!    all ones in that case, and otherwise 0.
-//! 3. If the call puts all NaNs at one end, a constant is added, so that the NaNs of one sign wrap around to
-//!    the other end. This constant is the *NaN shift*. The result is the key's value in the *total order*, in
-//!    which −0.0 and +0.0 are adjacent but distinct.
+//! 3. After step 2, the NaNs of one sign are at the start of the order, and those of the other sign are at
+//!    its end. If the call wants all NaNs at one end, a constant is added, so that the NaNs of one sign wrap
+//!    around. This constant is the *NaN shift*. The result is the key's value in the *total order*, in which
+//!    −0.0 and +0.0 are adjacent but distinct.
 //! 4. To make the two zeros equal, 1 is subtracted from every value above that of the earlier zero.
 //!
 //! A key can be recovered from its ordered key, except for the sign of a zero.
@@ -293,7 +294,7 @@ impl<K: Key> KeyOrder<K> {
             ordered
         }
         if self.masks.negative_zero == K::ZERO {
-            // The keys are integers, so one XOR converts them.
+            // Without a negative zero, the keys are integers, and one XOR converts them.
             let flip_mask = self.masks.m2.zero_extended() ^ self.direction_mask.zero_extended();
             return map_keys(keys, |key| key.zero_extended() ^ flip_mask);
         }
@@ -302,6 +303,8 @@ impl<K: Key> KeyOrder<K> {
                 // Without `opaque_key`, the compiler hoists the operations that both directions share above
                 // the branch, where they need twice as many registers.
                 let key = if const { N >= 64 } { opaque_key(key) } else { key };
+                // The ordered key of both zeros is 2^(width − 1) − 1, which is 1 less than `float_ascending`
+                // gives them.
                 key.float_ascending().wrapping_sub(K::Ordered::from_shifted(1, 0))
             })
         } else {
@@ -384,7 +387,8 @@ impl<K: Key> KeyOrder<K> {
         for i in 0..K::PER_VEC16 {
             accumulate(if K::BYTES < 4 {
                 // Move a narrow key to the highest bits of a word. The lower bits cannot change the order of
-                // different keys, so they need not be cleared.
+                // different keys, so they need not be cleared. The shift visits the keys of a word from last
+                // to first, which does not affect the minimum or the maximum.
                 let (word, byte_in_word) = (i as u32 * K::BYTES / 4, i as u32 * K::BYTES % 4);
                 K::Ordered::from_shifted(
                     (vector.0[word as usize] ^ flip_mask.low_u32()) << (8 * byte_in_word),
@@ -455,8 +459,8 @@ impl<K: Key> KeyOrder<K> {
     /// Identifies the keys for which the test `limit` gives the wrong answer if the order has a NaN shift.
     /// Returns `(correction_limit, is_inverted)`.
     ///
-    /// If `is_inverted` is false, the answer is wrong for the keys that `correction_limit` admits. If it is
-    /// true, the answer is wrong for all other keys.
+    /// A limit *admits* the keys that are within it. If `is_inverted` is false, the answer is wrong for the
+    /// keys that `correction_limit` admits. If it is true, the answer is wrong for all other keys.
     #[inline(always)]
     pub fn nan_shift_correction(self, limit: KeyLimit<K>) -> (KeyLimit<K>, bool) {
         let correction_limit = self.unshifted_key_limit(self.undo_nan_shift(K::ONES.zero_extended()));
@@ -537,6 +541,8 @@ impl<K: Key> KeyLimit<K> {
         // In each key's field, the top bit of the difference shows whether the key's remaining bits are at
         // most those of the limit. No field borrows from the next one.
         let low_bits_within = (max | top_bits).wrapping_sub(keys & !top_bits);
+        // A key is within the limit if its top bit is less than the limit's, or if the top bits are equal and
+        // the remaining bits are within the limit.
         ((max & !keys) | (!(max ^ keys) & low_bits_within)) & top_bits
     }
 }

@@ -111,6 +111,7 @@ fn key_limits_agree_with_ordered_keys() {
         let positive: Vec<u64> = centers.iter().chain(&[0, sign - 1]).flat_map(with_neighbors).collect();
         positive.iter().flat_map(|key| [*key, key ^ sign]).collect()
     }
+    // The centres are the bits of 1.0 and of +∞ in each float type.
     check_limits_agree::<u16>(&[U16, I16, F16, BF16], &keys_near(16, &[0x3c00, 0x7c00, 0x3f80, 0x7f80]));
     check_limits_agree::<u32>(&[U32, I32, F32], &keys_near(32, &[0x3f80_0000, 0x7f80_0000]));
     check_limits_agree::<u64>(&[U64, I64, F64], &keys_near(64, &[0x3ff0 << 48, 0x7ff0 << 48]));

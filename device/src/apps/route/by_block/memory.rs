@@ -36,6 +36,7 @@ impl RouterBlockMemory {
     /// The launch must provide [`RouterBlockPolicy::SHARED_BYTES`] of dynamic shared memory.
     #[inline(always)]
     pub(super) unsafe fn carve() -> Self {
+        // The offsets are in bytes. A key or a term takes 4 bytes, and a `ScoredExpert` takes 8.
         const TERMS_OFFSET: u32 = 4 * WARP_SIZE * MAX_WARPS;
         const WARP_MAX_KEYS_OFFSET: u32 = TERMS_OFFSET + 4 * WARP_SIZE * MAX_WARPS;
         const GROUP_KEYS_OFFSET: u32 = WARP_MAX_KEYS_OFFSET + 4 * MAX_WARPS;

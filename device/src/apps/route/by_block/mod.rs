@@ -33,7 +33,7 @@ const ABSENT_KEY: u32 = u32::MAX - 1;
 ///
 /// The kernel must be launched with one block per token. Each block must have the number of warps and the
 /// dynamic shared memory that [`RouterBlockPolicy`](cluster_topk_abi::policy::RouterBlockPolicy) specifies
-/// for the router's shape. `params` must describe live device memory.
+/// for the router's shape, which it must support. `params` must describe live device memory.
 #[inline(always)]
 pub unsafe fn run(params: &RouteParams) {
     let (token, shape) = (RouterToken::new(params, thread::block_index()), params.shape);
@@ -83,6 +83,8 @@ pub unsafe fn run(params: &RouteParams) {
 /// Returns this thread's expert, if it has one. Experts are assigned to threads in ascending order.
 #[inline(always)]
 fn thread_expert(params: &RouteParams) -> Option<u32> {
+    // With several groups, a group has at most 32 experts. A single group is spread over as many warps as it
+    // needs.
     let experts_per_warp = params.group_size.min(WARP_SIZE);
     let expert = thread::warp_index() * experts_per_warp + thread::lane();
     (thread::lane() < experts_per_warp && expert < params.shape.experts).then_some(expert)

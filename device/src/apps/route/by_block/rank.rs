@@ -17,8 +17,9 @@ const MAX_GROUPS: u32 = RouterBlockPolicy::MAX_WARPS;
 /// The number of lists that a thread loads before it compares any of their keys.
 const LISTS_PER_BATCH: u32 = 4;
 
-/// Writes the warp's best experts to its list, in sorted order. If there are several groups, it also writes
-/// the key of the warp's group. A block barrier must follow before the results are read.
+/// Writes the warp's best experts to its list, in sorted order. Each thread passes its own `expert` and that
+/// expert's `key`. If there are several groups, the function also writes the key by which the warp's group is
+/// rated. A block barrier must follow before the results are read.
 ///
 /// # Safety
 ///
@@ -88,9 +89,9 @@ pub(super) unsafe fn merge_lists(shape: RouterShape, memory: RouterBlockMemory) 
     let (key, expert) = (memory.list_keys.load(slot), memory.list_experts.load(slot));
     while remaining_lists != 0 {
         for _ in 0..LISTS_PER_BATCH {
-            // Count the keys below `limit`. An earlier list wins ties, so its limit is one higher. The
-            // thread's own list is already counted in `rank`, so its limit is 0, and it can pad the last
-            // batch.
+            // Add the number of better keys in one list, which are its keys below `limit`. An earlier list
+            // wins ties, so its limit is `key + 1`. The thread's own list is already counted in `rank`, so
+            // its limit is 0. Visiting that list therefore adds nothing, and fills up the last batch.
             let list = if remaining_lists == 0 { thread_list } else { remaining_lists.trailing_zeros() };
             let limit = if list == thread_list { 0 } else { key + u32::from(list < thread_list) };
             rank += (0..SLOTS_PER_LIST / 4)

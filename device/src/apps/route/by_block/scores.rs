@@ -45,8 +45,9 @@ pub(super) unsafe fn compute_score(
     }
 }
 
-/// Returns `logit`. If all logits of the block are below [`EXPONENTIAL_TAIL_LOGIT`] and all biases are 0, it
-/// is first [shifted upwards](RouterConfig::shifted_logit), so that the scores do not underflow.
+/// Returns the logit from which this thread's score is computed, which is normally `logit` itself. If all
+/// logits of the block are below [`EXPONENTIAL_TAIL_LOGIT`] and all biases are 0, the logits are
+/// [shifted upwards](RouterConfig::shifted_logit), so that the scores do not underflow.
 ///
 /// # Safety
 ///

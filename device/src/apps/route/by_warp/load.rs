@@ -64,7 +64,8 @@ pub(super) unsafe fn logits<const ITEMS: usize>(
             .map(f32::from_bits);
     }
     let bits = load_elements::<u16, ITEMS>(params.scores + 2 * offset, experts.count, is_aligned);
-    // The logits have 2 bytes, and are `bf16` or `f16`.
+    // The last two arguments of `logit_from_bits` are the size of a logit in bytes, and whether it is a
+    // `bf16` rather than an `f16`.
     if params.is_bf16 != 0 {
         bits.map(|bits| logit_from_bits(bits, 2, true))
     } else {

@@ -35,6 +35,8 @@ impl<const ITEMS: usize> RouterWarpMemory<ITEMS> {
     /// must call this function, and only once.
     #[inline(always)]
     pub(super) unsafe fn new() -> Self {
+        // The three arrays follow each other. A slot takes 8 bytes for its key and score, and so does an
+        // entry of `candidates`.
         let base_offset = thread::warp_index() * RouteParams::warp_bytes(ITEMS as u32);
         let keys_and_scores = Shared::<u32>::carve(base_offset, 2 * Self::SLOTS);
         let candidates = Shared::<u64>::carve(base_offset + 8 * Self::SLOTS, WARP_SIZE);
@@ -69,8 +71,7 @@ impl<const ITEMS: usize> RouterWarpMemory<ITEMS> {
         warp::sync(FULL_MASK);
     }
 
-    /// Appends this lane's candidates to the warp's list. `lane_items` says which of the lane's items they
-    /// are.
+    /// Appends this lane's candidates, which are its items in `lane_items`, to the warp's list.
     ///
     /// # Safety
     ///
@@ -98,6 +99,7 @@ impl<const ITEMS: usize> RouterWarpMemory<ITEMS> {
     pub(super) unsafe fn rank_candidates(self) {
         let candidate_count = self.ranked_slots.load(CANDIDATE_COUNT_INDEX);
         let (candidate, mut compared, mut rank) = (self.candidates.load(thread::lane()), 0, 0);
+        // Compare with four candidates per iteration. Unused entries are `u64::MAX`, so they never count.
         loop {
             for i in 0..4 {
                 rank += u32::from(self.candidates.load(compared + i) < candidate);
@@ -108,6 +110,7 @@ impl<const ITEMS: usize> RouterWarpMemory<ITEMS> {
             }
         }
         if thread::lane() < candidate_count {
+            // The low half of a candidate is its slot.
             self.ranked_slots.store(rank, candidate as u32);
         }
         warp::sync(FULL_MASK);

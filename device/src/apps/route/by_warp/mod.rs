@@ -1,10 +1,16 @@
 //! Routes a token with one warp.
 //!
 //! Each lane holds adjacent experts of one group in registers, so the order of the lanes matches the order of
-//! the experts. A lane's experts are its *items*. The lanes of a group find the group's two best keys with
-//! shuffles. The k-th best of the lanes' best keys serves as a bound, as in the
-//! [warp algorithm](crate::select::warp). Up to 32 candidates that pass the bound are listed, and each one
-//! gets its rank by counting the better candidates.
+//! the experts. A lane's experts are its *items*. An expert's *key* encodes its score plus its bias, and
+//! smaller keys are better.
+//!
+//! 1. The lanes of each group of experts find the group's two best keys with shuffles, and the warp selects
+//!    the best groups.
+//! 2. The k-th best of the lanes' best keys serves as a *bound*, as in the
+//!    [warp algorithm](crate::select::warp). The experts whose keys are at most the bound are the
+//!    *candidates*.
+//! 3. Up to 32 candidates are listed in shared memory, and each one gets its rank by counting the better
+//!    candidates.
 
 mod load;
 mod memory;
@@ -30,7 +36,7 @@ const ABSENT_KEY: u32 = u32::MAX;
 ///
 /// * The kernel must be launched with blocks of [`RouteParams::THREADS`] threads, with at least one warp per
 ///   token in total. Each warp must have [`RouteParams::warp_bytes`] of dynamic shared memory.
-/// * `params` must describe live device memory.
+/// * `params` must describe live device memory, and its shape must be within the limits of [`RouterShape`].
 /// * `ITEMS`, the number of experts per lane, must be a multiple of 4. The 2^`params.lanes_per_group_log2`
 ///   lanes of a group must be able to hold all of the group's experts.
 #[inline(always)]
@@ -84,7 +90,7 @@ fn compute_keys<const ITEMS: usize>(
     if count >= ITEMS as u32 {
         return keys;
     }
-    // `opaque` keeps the compiler from moving the comparisons below ahead of that early return.
+    // `opaque` keeps the compiler from computing the comparisons below before the early return.
     let count = opaque(count);
     from_fn(|item| if (item as u32) < count { keys[item] } else { ABSENT_KEY })
 }

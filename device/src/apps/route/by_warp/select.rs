@@ -16,8 +16,9 @@ fn best_two<const ITEMS: usize>(keys: &[u32; ITEMS]) -> (u32, u32) {
         .fold((ABSENT_KEY, ABSENT_KEY), |(best, second), &key| (best.min(key), second.min(best.max(key))))
 }
 
-/// Returns whether `group`, the group of this lane, is one of the selected groups. The result is meaningless
-/// for a lane without experts.
+/// Selects the best groups of experts, and returns whether `group` is one of them. `group` is the group to
+/// which this lane's experts belong, and `keys` are their keys. The result is meaningless for a lane without
+/// experts.
 ///
 /// # Safety
 ///
@@ -28,6 +29,7 @@ pub(super) unsafe fn is_in_selected_group<const ITEMS: usize>(
     group: u32,
     keys: &[u32; ITEMS],
 ) -> bool {
+    // Find the two best keys of the whole group, with a butterfly reduction over the group's lanes.
     let (mut best, mut second) = best_two(keys);
     let mut distance = 1u32.wrapping_shl(params.lanes_per_group_log2);
     while distance > 1 {
@@ -54,13 +56,14 @@ pub(super) unsafe fn is_in_selected_group<const ITEMS: usize>(
     group_key == ABSENT_KEY
 }
 
-/// Returns this lane's candidates. The whole warp has at least `k` and at most 32 candidates, and they
-/// include the `k` best experts of the eligible lanes. A lane is eligible if its group has been selected.
+/// Returns this lane's *candidates*, which are the items that go on to be ranked. The whole warp has at least
+/// `k` and at most 32 candidates, and they include the `k` best experts of the eligible lanes. A lane is
+/// eligible if its group has been selected.
 ///
 /// # Safety
 ///
-/// All 32 lanes must call this function together, and the eligible lanes must hold at least `k` experts in
-/// total.
+/// All 32 lanes must call this function together, with the same `k`, which must be from 1 to 32. The eligible
+/// lanes must hold at least `k` experts in total.
 #[inline(always)]
 pub(super) unsafe fn lane_candidates<const ITEMS: usize>(
     keys: &[u32; ITEMS],
@@ -68,7 +71,8 @@ pub(super) unsafe fn lane_candidates<const ITEMS: usize>(
     k: u32,
 ) -> ItemSet {
     let best = if is_eligible { best_two(keys).0 } else { ABSENT_KEY };
-    // Derive a bound from the lanes' best keys. The clamp keeps `ABSENT_KEY` from passing it.
+    // Take the k-th best of the lanes' best keys as a bound. A key *passes* if it is at most the bound, so
+    // the clamp keeps `ABSENT_KEY` from passing.
     let bound = kth_distinct_bound(best, k).0.min(ABSENT_KEY - 1);
     let candidates = if is_eligible { ItemSet::matching(keys, |key| key <= bound) } else { ItemSet::EMPTY };
     if warp::reduce_add(FULL_MASK, candidates.count()) <= WARP_SIZE {

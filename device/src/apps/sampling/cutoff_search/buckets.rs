@@ -7,8 +7,8 @@ use crate::apps::sampling::interval::LogitInterval;
 use crate::arch::float::multiply_add;
 use crate::arch::opaque;
 
-/// Adding this bias to a small non-negative float rounds it to an integer, and leaves that integer in the low
-/// bits.
+/// Adding this bias to a small non-negative float rounds it to the nearest integer, and leaves that integer
+/// in the low bits. The reason is that consecutive floats from 2^23 to 2^24 differ by exactly 1.
 const ROUNDING_BIAS: f32 = (1 << 23) as f32;
 
 /// The linear mapping from a row's logits to the buckets of its coarse histogram.
@@ -22,10 +22,11 @@ pub(super) struct CutoffBuckets {
 impl CutoffBuckets {
     /// Chooses the bucket width for a row whose logits are in `row_range`.
     ///
-    /// By default the buckets extend down to a weight of e^−22, because the top-p cutoff is rarely lower. A
-    /// top-k cutoff often is lower, if the model is confident of one token. So if the search begins with
-    /// top-k, the buckets extend at least down to the best logit minus 64. They never extend below
-    /// `row_range`, because the logits of a nearly flat row would otherwise share only a few buckets.
+    /// By default the buckets extend 22 temperatures below the best logit, which is a weight of e^−22,
+    /// because the top-p cutoff is rarely lower. A top-k cutoff often is lower, if the model is confident of
+    /// one token. So if the search begins with top-k, the buckets extend at least down to the best logit
+    /// minus 64. They never extend below `row_range`, because the logits of a nearly flat row would otherwise
+    /// share only a few buckets.
     #[inline(always)]
     pub(super) fn new(row_range: LogitInterval, temperature: f32, begins_with_top_k: bool) -> Self {
         let (extent, row_extent) = (22.0 * temperature, row_range.max_logit - row_range.min_logit);
@@ -52,6 +53,7 @@ impl CutoffBuckets {
     pub(super) fn approximate_key_range(self, bucket: u32) -> SortKeyRange {
         // `opaque` keeps the compiler from dividing early, and holding the result in a register.
         let width = 1.0 / f32::from_bits(opaque(self.buckets_per_logit.to_bits()));
+        // Bucket indices are rounded to the nearest integer, so a bucket starts half a width early.
         let max_logit = self.best_logit - (bucket as f32 - 0.5) * width;
         SortKeyRange::from_logits(max_logit, max_logit - width)
     }

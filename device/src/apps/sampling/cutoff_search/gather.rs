@@ -24,7 +24,8 @@ pub(super) const fn can_gather(bucket: CutoffBucket) -> bool {
 ///
 /// # Safety
 ///
-/// The whole group must call this together, and the list must be empty.
+/// The whole group must call this together. The list must be empty, and `bucket` must come before the
+/// [`TAIL_BUCKET`].
 #[allow(clippy::disallowed_methods, reason = "NaNs should be ignored here")]
 #[inline(always)]
 pub(super) unsafe fn gather_bucket<K: Scalar>(

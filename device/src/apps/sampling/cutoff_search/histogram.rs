@@ -130,6 +130,7 @@ impl CutoffHistogram {
         self.add_words(bucket, [0, 0, count << 31, count >> 1]);
     }
 
+    /// Atomically adds a token count and a 96-bit weight to a bucket, propagating the carries.
     #[inline(always)]
     fn add_words(&mut self, bucket: u32, [tokens, low, middle, high]: BucketWords) {
         let words = self.words.get_mut();
@@ -193,7 +194,8 @@ impl CutoffHistogram {
         }
     }
 
-    /// Returns the sums of a bucket. The indices from [`THREADS`] upwards give the sums of the runs.
+    /// Returns the token count and the weight of a bucket. The indices from [`THREADS`] upwards give the sums
+    /// of the runs.
     #[inline(always)]
     fn bucket_sums(&self, bucket: u32) -> TokenSums {
         sums_from_words(self.load(bucket))
@@ -226,8 +228,9 @@ impl CutoffHistogram {
         self.bucket_sums(THREADS + MIN_P_REJECTED_BUCKET / WARP_SIZE).fixed_weight
     }
 
-    /// Finds the bucket that contains the cutoff token, records it in `state`, and returns it. If no bucket
-    /// before the tail contains the cutoff token, the result is the [`TAIL_BUCKET`].
+    /// Finds the bucket that contains the cutoff token, records it in `state`, and returns it. `state` must
+    /// already hold the search's limit, and the sums of the tokens that precede the whole histogram. If no
+    /// bucket before the tail contains the cutoff token, the result is the [`TAIL_BUCKET`].
     ///
     /// # Safety
     ///
@@ -236,10 +239,10 @@ impl CutoffHistogram {
     pub(super) unsafe fn narrow_search(&self, state: &mut CutoffState) -> CutoffBucket {
         block::sync();
         if rematerialize::thread_index() < WARP_SIZE {
-            let (bucket, before) = self.find_cutoff_bucket(state.limit(), state.sums_before());
+            let (bucket, preceding_sums) = self.find_cutoff_bucket(state.limit(), state.sums_before());
             warp::sync(FULL_MASK);
             if rematerialize::thread_index() == 0 {
-                state.narrow_to_bucket(bucket, before);
+                state.narrow_to_bucket(bucket, preceding_sums);
             }
         }
         block::sync();
@@ -247,8 +250,8 @@ impl CutoffHistogram {
     }
 
     /// Returns the bucket that contains the cutoff token of `limit`, and the sums of all tokens before that
-    /// bucket. If no bucket before the tail contains the token, the bucket is the [`TAIL_BUCKET`]. `before`
-    /// must hold the sums of the tokens that precede the whole histogram.
+    /// bucket. If no bucket before the tail contains the token, the bucket is the [`TAIL_BUCKET`].
+    /// `preceding_sums` must hold the sums of the tokens that precede the whole histogram.
     ///
     /// # Safety
     ///
@@ -257,7 +260,7 @@ impl CutoffHistogram {
     unsafe fn find_cutoff_bucket(
         &self,
         limit: CutoffLimit,
-        mut before: TokenSums,
+        mut preceding_sums: TokenSums,
     ) -> (CutoffBucket, TokenSums) {
         // The first iteration searches the runs, and the second searches the buckets of one run. `opaque`
         // keeps the compiler from unrolling the loop, which would duplicate its code.
@@ -265,7 +268,7 @@ impl CutoffHistogram {
         loop {
             let lane_sums = self.bucket_sums(first_index + rematerialize::thread_index() % WARP_SIZE);
             let cutoff_lane;
-            (cutoff_lane, before) = find_cutoff_lane(lane_sums, before, limit);
+            (cutoff_lane, preceding_sums) = find_cutoff_lane(lane_sums, preceding_sums, limit);
             let index = if first_index == THREADS {
                 (cutoff_lane * WARP_SIZE).min(TAIL_BUCKET)
             } else {
@@ -273,14 +276,15 @@ impl CutoffHistogram {
             };
             if (first_index != THREADS) | (index == TAIL_BUCKET) {
                 // No weight is above 1, so the integer part of a bucket's weight is a lower bound on its
-                // token count. This matters if the histogram does not count tokens.
+                // token count. This matters if the histogram does not count tokens. The weight 1 is 2^63,
+                // which is 2^31 in the high half of a `WideSum`.
                 let min_token_count = lane_sums.token_count.max((lane_sums.fixed_weight.0[0] >> 31) as u32);
                 return (
                     CutoffBucket {
                         index,
                         token_count: warp::shuffle(FULL_MASK, min_token_count, cutoff_lane),
                     },
-                    before,
+                    preceding_sums,
                 );
             }
             first_index = opaque(index);
@@ -314,6 +318,7 @@ const fn sums_from_words([token_count, low, middle, high]: BucketWords) -> Token
 #[inline(always)]
 unsafe fn warp_sum_words([tokens, low, middle, high]: BucketWords) -> BucketWords {
     let sum = |word: u32| warp::reduce_add(FULL_MASK, word);
+    // The sum of 32 words can overflow a word, so the two 16-bit halves are summed separately.
     let wide_sum = |word: u32| (u64::from(sum(word >> 16)) << 16) + u64::from(sum(word & 0xffff));
     let low = wide_sum(low);
     let middle = wide_sum(middle) + (low >> 32);
@@ -343,10 +348,12 @@ unsafe fn find_cutoff_lane(
         });
     }
     let inclusive = before_warp.plus(inclusive);
+    // The sums grow from lane to lane, so the number of lanes within the limit is the index of the first lane
+    // that exceeds it.
     let lane = warp::ballot(FULL_MASK, !inclusive.exceeds(limit)).count_ones().min(WARP_SIZE - 1);
-    let before =
+    let preceding_sums =
         shuffle_sums(inclusive, |word| warp::shuffle(FULL_MASK, word, lane.wrapping_sub(1) % WARP_SIZE));
-    (lane, if lane == 0 { before_warp } else { before })
+    (lane, if lane == 0 { before_warp } else { preceding_sums })
 }
 
 /// Fetches another lane's sums, using `shuffle` to fetch each 32-bit word.

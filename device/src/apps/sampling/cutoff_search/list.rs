@@ -72,6 +72,8 @@ impl CutoffList {
         if !group::has_multiple_blocks() {
             return pushed_count <= block_capacity();
         }
+        // Each warp copies some of this block's keys to one other block, its *peer*. One thread per peer also
+        // sends the count. A part that has overflowed is not copied.
         if peer_rank() != group::rank() && peer_rank() < group::width() {
             for index in thread_indices(
                 block_offset(group::rank()),

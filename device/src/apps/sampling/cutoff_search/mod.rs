@@ -13,10 +13,10 @@
 //! A bucket that does not fit in the list is [overfull]. Further passes narrow such a bucket until it fits,
 //! or until only [ties] remain, which are then counted.
 //!
-//! The blocks of a [group] add up their histograms and concatenate their lists. Both contain integers, so all
-//! blocks get the same results and take the same branches. This holds even if the logits change while the
-//! kernel runs. The search then finds a wrong cutoff token, but still terminates, because each pass narrows
-//! the range.
+//! The blocks of a [group] add up their histograms and concatenate their lists. The histograms and the lists
+//! contain only integers, so all blocks get the same results and take the same branches. This holds even if
+//! the logits change while the kernel runs. The search then finds a wrong cutoff token, but still terminates,
+//! because each pass narrows the range.
 //!
 //! # Terms
 //!

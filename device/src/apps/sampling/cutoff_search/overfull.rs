@@ -1,6 +1,9 @@
 //! The slow path of the [cutoff search](super), for a bucket that cannot be gathered directly: the tail
-//! bucket, or an *overfull* bucket, which has more tokens than the list can hold. Each pass reads only the
-//! tiles that contain one of the remaining tokens.
+//! bucket, or an *overfull* bucket, which has more tokens than the list can hold.
+//!
+//! Each round divides the logits of the remaining tokens into parts, counts the parts in the fine histogram,
+//! and keeps only the part with the cutoff token. The passes read only the tiles that contain one of the
+//! remaining tokens.
 
 use super::histogram::{CutoffHistogram, TAIL_BUCKET};
 use super::list::CutoffList;

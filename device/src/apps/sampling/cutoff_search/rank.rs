@@ -19,7 +19,8 @@ const _: () = assert!(SortKeyRange::MAX_PARTS <= TAIL_BUCKET);
 ///
 /// # Safety
 ///
-/// The whole block must call this together, and `finalists` must be empty.
+/// The whole block must call this together, after a successful [`CutoffList::all_gather`]. `state` must have
+/// been narrowed to the tokens in the list, and `finalists` must be empty.
 #[inline(always)]
 pub(super) unsafe fn find_cutoff_in_list<K: Scalar>(
     row: &CutoffRow<'_, '_, K>,

@@ -67,18 +67,18 @@ impl CutoffState {
         }
     }
 
-    /// Records that the cutoff token is in the given bucket. `before` holds the sums of all tokens before the
-    /// bucket.
+    /// Records that the cutoff token is in the given bucket. `sums_before_bucket` is the count and the total
+    /// weight of all tokens in the earlier buckets.
     #[inline(always)]
     pub(super) fn narrow_to_bucket(
         &mut self,
         CutoffBucket { index, token_count }: CutoffBucket,
-        before: TokenSums,
+        sums_before_bucket: TokenSums,
     ) {
         let words = self.0.get_mut();
         words.store(Self::BUCKET_WORD, u64::from(token_count) << 32 | u64::from(index));
-        words.store(Self::TOKENS_BEFORE_WORD, before.token_count.into());
-        store_wide_sum(words, Self::WEIGHT_BEFORE_WORD, before.fixed_weight);
+        words.store(Self::TOKENS_BEFORE_WORD, sums_before_bucket.token_count.into());
+        store_wide_sum(words, Self::WEIGHT_BEFORE_WORD, sums_before_bucket.fixed_weight);
     }
 
     #[inline(always)]
@@ -87,7 +87,7 @@ impl CutoffState {
         CutoffBucket { index: packed as u32, token_count: (packed >> 32) as u32 }
     }
 
-    /// Returns the sums of all tokens before the current bucket.
+    /// Returns the count and the total weight of all tokens before the current bucket.
     #[inline(always)]
     pub(super) fn sums_before(&self) -> TokenSums {
         let words = self.0.get();

@@ -1,5 +1,5 @@
 //! The parts of the [cutoff search](super) that handle ties, that is, tokens with the same logit. Ties have
-//! the same weight and are ordered by index, so counting them is enough to find the cutoff token.
+//! the same weight and are ordered by column, so counting them is enough to find the cutoff token.
 
 use super::row::CutoffRow;
 use super::state::CutoffState;
@@ -75,6 +75,7 @@ unsafe fn find_tied_token<K: Scalar>(
     row.logits.visit_tiles_in_order(
         start..if has_token { start + tokens_per_warp } else { start },
         |tile, first_token| {
+            // A lane's first token is its lane index plus a multiple of 32.
             let lower_lanes = (1 << (first_token % WARP_SIZE)) - 1;
             for (item, &token_logit) in (0..).zip(&tile) {
                 let tied_lanes = warp::ballot(FULL_MASK, token_logit == logit);

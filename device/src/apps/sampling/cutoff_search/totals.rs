@@ -20,6 +20,7 @@ pub(in super::super) fn is_control_thread() -> bool {
 pub(in super::super) struct WeightTotals(SharedRegion<u64>);
 
 impl WeightTotals {
+    // The offsets of the two totals, in 64-bit words. A `WideSum` takes two words.
     const SURVIVOR_WEIGHT_WORD: u32 = 0;
     const VOCABULARY_WEIGHT_WORD: u32 = 2;
 

@@ -51,7 +51,8 @@ impl CutoffFinder for CutoffBisection<'_> {
 }
 
 impl<'r> CutoffBisection<'r> {
-    /// Prepares to search `row`, given the range and the sums of its tokens.
+    /// Prepares to search `row`. `extremes` is the range of its logits, and `row_sums` has the count and the
+    /// total weight of its tokens. If `is_enabled` is false, every search returns `None`.
     ///
     /// # Safety
     ///
@@ -75,8 +76,13 @@ impl<'r> CutoffBisection<'r> {
         }
     }
 
-    /// Implements [`CutoffFinder::find`]. The weight before the cutoff token takes an extra pass, so it is
-    /// valid only if `WITH_WEIGHT` is true.
+    /// Implements [`CutoffFinder::find`]. Returns the sort key of the cutoff token and the total weight of
+    /// the tokens before it, or `None` if this team does not need the search. That weight takes an extra
+    /// pass, so it is valid only if `WITH_WEIGHT` is true.
+    ///
+    /// # Safety
+    ///
+    /// The conditions of [`new`](Self::new) apply.
     #[inline(always)]
     unsafe fn find_cutoff<const WITH_WEIGHT: bool>(
         &mut self,
@@ -124,6 +130,10 @@ impl<'r> CutoffBisection<'r> {
     /// Adding fixed-point weights takes several times as many instructions as adding floats. Each round
     /// therefore adds floats, and uses the exact sum only if the float sum is so close to the limit that its
     /// rounding errors could matter.
+    ///
+    /// # Safety
+    ///
+    /// The conditions of [`new`](Self::new) apply.
     #[allow(clippy::disallowed_methods, reason = "there are no NaNs")]
     #[inline(always)]
     unsafe fn logit_at_weight_limit(&self, max_weight: WideSum, is_needed: bool) -> f32 {
@@ -137,6 +147,8 @@ impl<'r> CutoffBisection<'r> {
         // at most 2^31, so every sum fits in a word. Each thread loses less than 1 in the conversion.
         let scale = (1u32 << ((self.total_fixed_weight.to_weight() as u32 | 1).leading_zeros() - 1)) as f32;
         let limit = max_weight.to_weight() * scale;
+        // The slack covers the rounding of the float sums and the threads' conversions to integers, plus a
+        // small margin. A sum outside `limit ± slack` is certainly on that side of the limit.
         let slack = limit * RELATIVE_ERROR + (row.team.threads() + 4) as f32;
         let (min_uncertain, max_uncertain) = ((limit - slack) as u32, (limit + slack) as u32);
         // Callers often exclude tokens by giving them very low logits. Bisecting down to those logits would
@@ -165,6 +177,10 @@ impl<'r> CutoffBisection<'r> {
     /// `is_above(pivot, is_searching)` must return whether the cutoff token's logit is above `pivot`. If
     /// `is_searching` is false, this team ignores the answer, and runs only to stay in lockstep with its
     /// warp.
+    ///
+    /// # Safety
+    ///
+    /// The conditions of [`new`](Self::new) apply.
     #[allow(clippy::disallowed_methods, reason = "there are no NaNs")]
     #[inline(always)]
     unsafe fn bisect(
@@ -182,6 +198,8 @@ impl<'r> CutoffBisection<'r> {
             let (LogitInterval { mut max_logit, mut min_logit }, mut exclusive_min) =
                 (interval, f32::NEG_INFINITY);
             loop {
+                // The pivot must be below `max_logit`, even if that is +∞ or if the two ends are adjacent
+                // floats.
                 let middle = (0.5 * min_logit + 0.5 * max_logit).min(f32::MAX);
                 let pivot = if middle < max_logit { middle } else { min_logit };
                 if is_above(pivot, is_searching) {

@@ -157,12 +157,12 @@ pub unsafe fn log_softmax<K: Scalar>(TeamParams { base: params, layout }: &TeamL
     let logits = logits.with_optional_ids([params.ids, params.id_pitch], team.row());
     let (row, output) =
         (TeamRow::load(&team, &logits), LogSoftmaxOutput::for_row(params, &logits, team.row()));
-    // `first_rank` is the position of this thread's first output token, which is the thread's index in its
-    // team. A team without a row starts past the end of the output, so it writes nothing.
-    let first_rank = if team.has_row() { team.token(0) } else { u32::MAX };
-    let first_logit = output.logit(first_rank);
+    // The index of this thread's first output token is the thread's index in its team, which `token(0)`
+    // returns. A team without a row starts past the end of the output, so it writes nothing.
+    let first_output = if team.has_row() { team.token(0) } else { u32::MAX };
+    let first_logit = output.logit(first_output);
     let softmax = output.softmax(row.logit_range().max_logit);
-    output.write((softmax, row.sum_softmax_terms(softmax)), (first_rank, first_logit), team.threads());
+    output.write((softmax, row.sum_softmax_terms(softmax)), (first_output, first_logit), team.threads());
 }
 
 /// Returns the view of a team's row. A team without a row gets a view that loads no logits, because it would

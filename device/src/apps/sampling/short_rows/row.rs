@@ -1,4 +1,5 @@
-//! A short row in the registers of its team, and the passes over it.
+//! A short row in the registers of its [`Team`], which is the set of threads that share the row, and the
+//! passes over that row. A thread's logits are its *items*.
 
 use super::team::{Team, any_team};
 use crate::apps::sampling::exponents::FastExponent;
@@ -282,6 +283,12 @@ impl<'t> TeamRow<'t> {
         self.fixed_weight_where(|item_logit| item_logit > logit)
     }
 
+    /// Returns the total fixed-point weight of the row's tokens whose logit satisfies `predicate`, or 0 if
+    /// the weights have not been computed.
+    ///
+    /// # Safety
+    ///
+    /// The conditions of [`TeamRow`] apply.
     #[inline(always)]
     unsafe fn fixed_weight_where(&self, predicate: impl Fn(f32) -> bool) -> WideSum {
         let mut sum = WideSum::default();
@@ -329,7 +336,8 @@ impl<'t> TeamRow<'t> {
         item_mask
     }
 
-    /// Returns the number of flagged items in the whole team whose token index is less than `token`.
+    /// Returns the number of flagged items in the whole team that come before column `token`. Each thread
+    /// flags its own items in `item_mask`.
     ///
     /// # Safety
     ///

@@ -53,6 +53,8 @@ impl Team {
 
     #[inline(always)]
     fn index(&self) -> u32 {
+        // A team of more than 32 threads is a whole block. Its size need not be a power of two, but
+        // `threads_log2` is rounded up, so the shift then gives 0.
         thread::block_index() * self.layout.teams_per_block() + (thread::index() >> self.layout.threads_log2)
     }
 
@@ -73,6 +75,7 @@ impl Team {
     /// Returns the number of this thread's items whose token index is less than `token`.
     #[inline(always)]
     pub(super) fn items_before(&self, token: u32) -> u32 {
+        // This is `(token − token(0)) / threads`, rounded up.
         token.wrapping_add(self.threads() - 1 - self.token(0)) / self.threads().max(1)
     }
 
@@ -84,6 +87,10 @@ impl Team {
 
     /// Reduces each of the `values` over the team. `combine` reduces two values, `reduce_in_warp` performs
     /// the same reduction over a whole warp, and `neutral` is the identity element.
+    ///
+    /// # Safety
+    ///
+    /// The conditions of [`Team`] apply.
     #[inline(always)]
     unsafe fn reduce<const N: usize>(
         &self,
