@@ -1,5 +1,5 @@
-//! A [`Group`] that consists of a single thread block. A cluster or grid group contains one for the steps
-//! that each of its blocks takes alone.
+//! A [`Group`] that consists of a single thread block. The groups of several blocks each contain a
+//! [`BlockGroup`] too, for the steps that a block takes alone.
 
 use super::Group;
 use crate::arch::shared::Shared;

@@ -9,7 +9,7 @@
 //! one area and read the previous one, the third can be cleared.
 //!
 //! At a barrier, each block increments the arrival counter and spins until all blocks have arrived. All
-//! blocks of the group must therefore be resident at the same time, which the [`RollCall`] guarantees.
+//! blocks of the group must therefore be running at the same time, which the [`RollCall`] guarantees.
 
 use super::{BlockGroup, Group, RollCall};
 use crate::arch::global::Global;
@@ -89,7 +89,8 @@ impl<const THREADS: u32, const BUCKETS: u32> GridGroup<THREADS, BUCKETS> {
         Self { rank: 0, size: 1, ..*self }
     }
 
-    /// Returns the area to which the blocks write after they have passed `barrier_count` barriers.
+    /// Returns the *area*, a set of counters and a histogram in global memory, to which the blocks write
+    /// after they have passed `barrier_count` barriers.
     #[inline(always)]
     fn exchange_area(&self, barrier_count: u32) -> Global<u32> {
         let words = const { GridWorkspace::area_words(BUCKETS) };
@@ -121,7 +122,7 @@ impl<const THREADS: u32, const BUCKETS: u32> GridGroup<THREADS, BUCKETS> {
     }
 
     /// Returns the value that `counter` had at the group's most recent barrier. Any thread may call this, but
-    /// only before the next barrier, because the area is cleared later.
+    /// only before the next barrier, because the counter's memory is then cleared for reuse.
     #[inline(always)]
     pub fn read_counter(&self, counter: GridCounter) -> u32 {
         self.exchange_area(self.barriers_passed.wrapping_sub(1)).load(counter as u64)
@@ -179,7 +180,9 @@ impl<const THREADS: u32, const BUCKETS: u32> GridGroup<THREADS, BUCKETS> {
     ///
     /// # Safety
     ///
-    /// All threads of the group must call this function together.
+    /// All threads of the group must call this function together. The group must have more than one block. A
+    /// single block may have no exchange region, and a `single_block_group` still shares the arrival counter
+    /// of the group that it has left.
     #[inline(always)]
     pub unsafe fn sync(&mut self) -> bool {
         // Clear the next area, if it has been used before. Every block had finished reading that area by
@@ -201,6 +204,8 @@ impl<const THREADS: u32, const BUCKETS: u32> GridGroup<THREADS, BUCKETS> {
             let arrived = self.exchange.fetch_add_in_grid(0, 1).wrapping_add(1);
             self.block.broadcast_words.store(IS_LAST_WORD, u32::from(arrived == expected_arrivals));
             if arrived != expected_arrivals {
+                // Wait for `arrived >= expected_arrivals`, in wrapping arithmetic. The counter can pass that
+                // value, because faster blocks may already have arrived at the next barrier.
                 self.exchange.wait_until(0, |arrived| arrived.wrapping_sub(expected_arrivals) as i32 >= 0);
             }
             fence::device();

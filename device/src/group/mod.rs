@@ -73,6 +73,6 @@ pub trait Group {
     /// # Safety
     ///
     /// All threads of the group must call this function together, and at most once between two barriers of
-    /// the group.
+    /// the group. The threads of one block must pass the same `count`.
     unsafe fn reserve(&mut self, count: u32) -> u32;
 }

@@ -4,8 +4,9 @@
 //!
 //! Each block takes a ticket from an atomic counter, and the ticket becomes the block's rank. The roll call
 //! ends when all expected blocks have a ticket, or when the first block, which has ticket 0, times out and
-//! *closes* the roll call. Blocks that arrive later exit immediately. Every member is already resident, so a
-//! barrier among the members always completes, even if other kernels occupy the remaining SMs.
+//! *closes* the roll call. Blocks that arrive later exit immediately. The blocks that have arrived in time
+//! are the *members* of the group. Every member is already running, so a barrier among the members always
+//! completes, even if other kernels occupy the remaining SMs.
 //!
 //! The state is one word of global memory. It starts at zero, and is changed only by atomic additions:
 //!
@@ -21,6 +22,7 @@ use crate::arch::{begin_stage, block, cycles, thread};
 
 /// The bit that the first block sets when it times out. Tickets that are taken afterwards are invalid.
 const CLOSED: u32 = 1 << 31;
+/// The position in the state word at which the size of the group starts. The ticket count is below it.
 const SIZE_SHIFT: u32 = 16;
 const TICKET_MASK: u32 = (1 << SIZE_SHIFT) - 1;
 
@@ -56,6 +58,7 @@ impl RollCall {
         begin_stage!("roll call");
         if thread::index() == 0 {
             let ticket = state_word.fetch_add_in_grid(0, 1);
+            // A block that is too late gets the size 0, which makes this function return `None`.
             let size = if ticket & CLOSED == 0 { self.wait_for_size(state_word, ticket) } else { 0 };
             broadcast_word.store(0, size << SIZE_SHIFT | ticket & TICKET_MASK);
         }
@@ -82,6 +85,7 @@ impl RollCall {
                 // Blocks that have arrived since the last poll have a valid ticket too, so the size must
                 // come from the same atomic operation that closes the roll call.
                 state = state_word.fetch_add_in_grid(0, CLOSED);
+                // `state` is now the number of valid tickets. Publish it as the size of the group.
                 state_word.add_in_grid(0, state << SIZE_SHIFT);
             }
         } else if state != self.expected_blocks {
@@ -103,12 +107,12 @@ impl RollCall {
     /// If `single_block_cycles` is accurate, this rule has two consequences. With half of the SMs occupied
     /// throughout, a call with one row takes 2.25 times as long as on an idle GPU. And a call takes at most
     /// about five times as long as it would by waiting for all blocks. The grid sort underestimates
-    /// `single_block_cycles`, so for long sorts that bound is about eight.
+    /// `single_block_cycles`, so for long sorts that factor is about eight.
     #[inline(always)]
     fn has_waited_enough(self, waited: u32, present: u32) -> bool {
         /// About 4 µs. On an idle H200, all blocks of a launch arrive within an eighth of that time.
         const MIN_WAIT_CYCLES: f32 = 8192.0;
-        /// The fraction of the missing blocks' saving that is added to the timeout.
+        /// The timeout includes this fraction of the time that the missing blocks would save.
         const SAVING_FRACTION: f32 = 0.25;
         let (present, expected) = (present as f32, self.expected_blocks as f32);
         // The missing blocks would save `single_block_cycles × (1 / present − 1 / expected)` cycles. Both

@@ -1,4 +1,6 @@
-//! Translates a selected index before it is written, by adding an offset and then applying a page table.
+//! Translates a selected index before it is written, by adding an offset and then applying a page table. A
+//! page table maps the index `i` to `table[i / page_size] × page_size + i % page_size`, as for a paged KV
+//! cache. A page size of 0 means that the call has no page table.
 
 use crate::arch::Scalar;
 use crate::arch::global::Global;
@@ -8,7 +10,8 @@ use crate::primitives::segment::read_segment_scalar;
 use crate::primitives::strided;
 use cluster_topk_abi::params::{IndexMap, PageTable};
 
-/// The page shift that marks an index map which cannot be used as a [`NarrowIndexMap`].
+/// The value that [`SegmentIndexMap::to_narrow_words`] stores in place of the page shift if the map cannot be
+/// used as a [`NarrowIndexMap`].
 const NOT_NARROW: u32 = u32::MAX;
 
 /// An [`IndexMap`] with the offset and the page table row of one segment.
@@ -51,11 +54,14 @@ impl<'p> SegmentIndexMap<'p> {
         })
     }
 
-    /// Encodes this map as four words, from which other threads can create a [`NarrowIndexMap`].
+    /// Encodes this map as four words, from which other threads can create a [`NarrowIndexMap`]. The words
+    /// are the low and the high half of the table row's address, the offset, and the base-2 logarithm of the
+    /// page size.
     ///
-    /// The words are marked as invalid if `is_allowed` is false, or if the map does not have the narrow form
-    /// that is typical of inference servers. With a page table, that form requires 32-bit entries, a page
-    /// size that is a power of two, and an offset and a row pitch in `0..2^31`.
+    /// The words are marked as invalid if `is_allowed` is false, or if the map is not *narrow*. The maps of
+    /// inference servers are typically narrow. A map without a page table is always narrow. A narrow map with
+    /// a page table has 32-bit entries, a page size that is a power of two, and an offset and a row pitch in
+    /// `0..2^31`.
     #[inline(always)]
     pub fn to_narrow_words(&self, is_allowed: bool) -> [u32; 4] {
         let PageTable { page_size, entry_type, rows, address, .. } = self.table;
@@ -64,6 +70,8 @@ impl<'p> SegmentIndexMap<'p> {
                 && entry_type.bytes() == 4
                 && (self.offset as u64 | rows.pitch) < 1 << 31;
         let row = address.wrapping_add(4 * self.row_start);
+        // Without a page table, `page_size` is 0 and has 32 trailing zeros, which `% 32` turns into a shift
+        // of 0.
         let page_shift = if is_narrow && is_allowed { page_size.trailing_zeros() % 32 } else { NOT_NARROW };
         [row as u32, (row >> 32) as u32, self.offset as u32, page_shift]
     }
@@ -77,6 +85,7 @@ impl<'p> SegmentIndexMap<'p> {
         if self.table.page_size != 0 && self.table.entry_type.bytes() == 4 {
             let page = |index: u32| index.wrapping_shr(31 - self.table.page_size.leading_zeros());
             let end = u64::from(page(first) + page(len).min(4095) + 1).min(self.table.rows.pitch) as u32;
+            // Eight entries are one 32-byte memory sector, so each lane prefetches every eighth entry.
             strided(page(first) + 8 * lane, end, 8 * WARP_SIZE)
                 .for_each(|page| self.table_row::<u32>().prefetch(page.into()));
         }
@@ -88,6 +97,8 @@ impl<'p> SegmentIndexMap<'p> {
         unsafe { Global::<T>::new(self.table.address, u64::MAX) }.slice(self.row_start, self.table.rows.pitch)
     }
 
+    /// Loads the page table entries for `pages`, as values of type `T`, and extends them to 64 bits with or
+    /// without their sign, as the entry type requires.
     #[inline(always)]
     fn load_entries<T: Scalar, const N: usize>(&self, pages: [u64; N]) -> [i64; N] {
         let row = self.table_row::<T>();
@@ -145,6 +156,7 @@ impl<'p> NarrowIndexMap<'p> {
     #[inline(always)]
     pub fn translate(&self, index: u32, entry: u32) -> u32 {
         let size = self.table.page_size;
+        // Without a page table, `size` is 0, so the mask keeps all bits and the result is `index + offset`.
         entry.wrapping_mul(size).wrapping_add(index.wrapping_add(self.offset) & size.wrapping_sub(1))
     }
 }

@@ -45,6 +45,8 @@ impl<K: Key> Segment<'_, K> {
 ///
 /// * All lanes of the warp that selected the items must call this function together.
 /// * `params` must describe live device memory.
+/// * In a kernel with options, the launch must provide space for the selected indices at `list_offset`, and
+///   the warp must have stored them there.
 /// * Once all lanes have arrived, nothing else may use the shared memory in `base_offset..list_offset`.
 #[inline(always)]
 pub unsafe fn write_warp_list<K: Key>(
@@ -66,11 +68,13 @@ pub unsafe fn write_warp_list<K: Key>(
     let mut list = WarpIndexList { team, window, count: window.selected_count() };
     list.team.sync();
     let options = &params.options;
-    // `skipped_key` is nonzero if the call must never select −∞.
+    // A key can be absent if there is a mask, or if `skipped_key` is nonzero, which means that the call must
+    // never select −∞.
     let may_be_absent = window.mask.is_present || options.rewrite.skipped_key != 0;
     if may_be_absent && list.count > 0 && list.worst_ordered_key() == list.absent_ordered_key() {
         list.drop_absent();
     }
+    // Both fields are addresses of outputs, and are 0 if the call does not have that output.
     if options.kth_keys | options.better_counts != 0 && list.count > 0 {
         list.team.write_kth(&window, list.count, |slot| list.index(slot), |index| list.load_ordered(index));
     }
@@ -89,7 +93,10 @@ pub unsafe fn write_warp_list<K: Key>(
 /// A warp's list of selected indices in shared memory, which has `count` valid entries. The methods expect a
 /// warp barrier since the last write to the list.
 struct WarpIndexList<'p, K> {
+    /// The warp's collective operations. `true` says that the team is a warp rather than a block.
     team: OutputTeam<WARP_SIZE, true>,
+    /// The segment without the keys that an option forces into the result. The list's indices are relative to
+    /// it.
     window: Segment<'p, K>,
     count: u32,
 }
@@ -155,12 +162,14 @@ impl<K: Key> WarpIndexList<'_, K> {
     /// them too. This cannot happen if the kernel [rewrites](Segment::rewrites_keys) the keys, which reserves
     /// the worst value for absent keys.
     ///
-    /// The search is cheap, because it loads only the keys that the mask allows. Each of these is either a
-    /// key to append, or one of the better keys that are already in the list.
+    /// The search is cheap, because it loads only the keys that the mask allows, and the selection has run
+    /// out of better keys. Each key that it loads is therefore either already in the list, or equals the
+    /// worst key.
     #[inline(always)]
     fn add_worst_keys(&mut self) {
         let (window, free_slots) = (&self.window, self.window.selected_count() - self.count);
         let is_reversed = TiePreference::from_flags(window.flags(), window.len()).is_reversed();
+        // A mask word has the bits of 32 keys. Each lane searches a contiguous range of words.
         let mask_words = window.len().div_ceil(WARP_SIZE);
         let words_per_lane = mask_words.div_ceil(WARP_SIZE);
         // Calls `visit` with the index of each worst key in this lane's mask words, in order of tie-break

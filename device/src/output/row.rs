@@ -22,7 +22,9 @@ pub struct OutputRowLayout {
 }
 
 /// The range of a segment's selected items that one set of threads writes. The range does not include the
-/// forced keys. They are written together with the part whose `first` is 0.
+/// forced keys. The forced keys that precede the selected items are written together with the part whose
+/// `first` is 0. In index order, some forced keys follow the selected items, and these are written only if a
+/// single part has all items.
 #[derive(Clone, Copy, Debug)]
 pub struct OutputPart {
     /// The position of the part's first item among the selected items.
@@ -70,6 +72,8 @@ impl<K: Key> Segment<'_, K> {
         // The number of forced keys that precede the selected items in the row.
         let forced_before =
             if params.flags.contains(Flags::BY_INDEX) { forced_first } else { forced_first + forced_last };
+        // The threads write the slots `start_slot..end_slot` of the row, which include the forced keys that
+        // belong to `part`.
         let start_slot = if part.first == 0 { 0 } else { forced_before + part.first };
         let end_slot =
             if part.len == part.total { item_count } else { forced_before + part.first + part.len };

@@ -20,8 +20,9 @@ impl<const THREADS: u32, const IS_WARP: bool> OutputTeam<THREADS, IS_WARP> {
     ///
     /// # Safety
     ///
-    /// All threads of the team must call each collective operation together. Nothing else may use the first
-    /// [`SCRATCH_BYTES`](Self::SCRATCH_BYTES) bytes of shared memory while the team exists.
+    /// All threads of the team must call each collective operation together. Each operation may overwrite the
+    /// first [`SCRATCH_BYTES`](Self::SCRATCH_BYTES) bytes of shared memory. Nothing else may keep data there
+    /// across an operation, or use those bytes after an operation until a block barrier has followed.
     #[inline(always)]
     pub(crate) unsafe fn new() -> Self {
         const { assert!(!IS_WARP || THREADS == WARP_SIZE) };
@@ -54,8 +55,8 @@ impl<const THREADS: u32, const IS_WARP: bool> OutputTeam<THREADS, IS_WARP> {
             // SAFETY: the caller of `new` guarantees that all lanes are here.
             return (before, unsafe { warp::reduce_add(warp::FULL_MASK, value) });
         }
-        // SAFETY: the caller of `new` guarantees that the scratch memory is reserved for the team.
-        // The scratch is sized for the larger needs of `max`.
+        // SAFETY: the caller of `new` guarantees that the scratch memory is reserved for the team. The length
+        // is the one that `max` needs, which is more than a prefix sum needs.
         let scratch = unsafe { Shared::carve(0, extremes_scratch_len(THREADS)) };
         // SAFETY: all threads of the block are here, and the barrier above has ended the last use of
         // `scratch`.

@@ -85,7 +85,8 @@ impl<K: Key> Segment<'_, K> {
     }
 
     /// Writes the items at the offsets `first`, `first + step`, … below `count`, reloading their keys from
-    /// the input. `index_of(offset)` returns the index of the item at an offset.
+    /// the input. The caller is thread `first` of the `step` threads that share this work. `index_of(offset)`
+    /// returns the index of the item at an offset.
     #[inline(always)]
     pub fn write_from_indices(&self, first: u32, step: u32, count: u32, index_of: impl Fn(u32) -> u32) {
         // Batching the items pays only if a thread has more than one.
@@ -265,6 +266,8 @@ impl<K: Key> Segment<'_, K> {
         // it in a register.
         let (destination, source) =
             (opaque(self.params.values_out as u32), opaque(self.params.values_in as u32));
+        // The lowest set bit of the OR is the largest power of two that divides all of its terms. The term 8
+        // limits the result to 8.
         let bits = destination | source | opaque(self.params.payload_bytes.into()) | 8;
         bits.isolate_lowest_one()
     }
@@ -300,7 +303,8 @@ impl<K: Key> Segment<'_, K> {
         }
     }
 
-    /// Writes the fill value as the payload of output element `out_element`.
+    /// Writes the fill value as the payload of output element `out_element`. The call gives the fill value as
+    /// two little-endian words of 8 bytes.
     #[inline(always)]
     fn fill_payload(&self, out_element: u64) {
         let bytes = u64::from(self.params.payload_bytes);

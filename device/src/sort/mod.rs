@@ -21,6 +21,6 @@ pub const fn items_per_thread<K: Key>() -> usize {
     InterpolationSortLayout::items_per_thread(<K::Ordered as Scalar>::BYTES) as usize
 }
 
-/// The number of items per thread in the form of the [`grid`] sort for calls in which each block gets few
-/// items.
+/// The number of items per thread in the second kernel of the [`grid`] sort, which handles the calls in which
+/// each block gets few items.
 pub const SMALL_ITEMS_PER_THREAD: usize = InterpolationSortLayout::SMALL_KERNEL_ITEMS_PER_THREAD as usize;

@@ -58,7 +58,8 @@ pub unsafe fn run<K: Key, const ITEMS: usize>(params: &KernelParams) {
     sorter.for_each_best(k, |mut rank, ordered, item_preference| {
         if params.flags.contains(Flags::STABLE) {
             // Stable output lists equal keys by ascending index, but the sort has put them in descending
-            // order. Reverse each run of equal keys.
+            // order. The selected items with this key have the ranks `start..end`, so mirror the rank within
+            // that range.
             let (start, end) = (sorter.rank_of(ordered, 0), sorter.rank_of(ordered, u32::MAX).min(k));
             rank = start + (end - 1 - rank);
         }

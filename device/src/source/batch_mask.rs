@@ -32,6 +32,8 @@ const fn vectors_per_word<K: Key>() -> usize {
 /// Returns the position of the bit that key `key_in_vector` has in a vector mask.
 const fn bit_of_key<K: Key>(key_in_vector: u32) -> u32 {
     let byte = key_in_vector * K::BYTES;
+    // The key's lane starts at bit `byte % 4 * 8`. Its bit is below the lane's top bit by `byte / 4`, the
+    // number of the key's word in the vector.
     byte % 4 * 8 + lane_bits::<K>() - 1 - byte / 4
 }
 
@@ -90,6 +92,8 @@ pub fn for_each_set_bit<K: Key>(mask: BatchMask, mut visit: impl FnMut(u32, u32)
         while remaining != 0 {
             let bit = remaining.trailing_zeros();
             let (lane_width, top_bit) = const { (lane_bits::<K>(), lane_bits::<K>() - 1) };
+            // Invert the layout: `bits_below_top` is `4 × v + w`, for word `w` of vector `v` of this mask
+            // word.
             let (lane, bits_below_top) = (bit / lane_width, top_bit - bit % lane_width);
             let vector = bits_below_top / 4 + const { vectors_per_word::<K>() as u32 } * word as u32;
             let byte = bits_below_top % 4 * 4 + lane * const { lane_bits::<K>() / 8 };

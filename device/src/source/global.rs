@@ -79,7 +79,7 @@ impl<'p, K: Key, const THREADS: u32> GlobalKeys<'p, K, THREADS> {
         Self { sign_mode, ..self }
     }
 
-    /// Assigns the runs of vectors to the blocks in a pseudorandom order instead of round-robin, so that
+    /// Assigns the runs of 32 vectors to the blocks in a pseudorandom order instead of round-robin, so that
     /// periodic input does not put all of the best keys in one block. The size of the group must be a power
     /// of two.
     #[inline(always)]
@@ -117,6 +117,7 @@ impl<'p, K: Key, const THREADS: u32> GlobalKeys<'p, K, THREADS> {
     /// Returns the index of this thread's first vector, before any shuffling.
     #[inline(always)]
     fn first_thread_vector(&self) -> u32 {
+        // Warp `w` of block `r` starts with run `w × group_size + r`, where a run is 32 vectors.
         (thread::index() & !(WARP_SIZE - 1)) * self.group_size + self.rank * WARP_SIZE + thread::lane()
     }
 
@@ -128,7 +129,8 @@ impl<'p, K: Key, const THREADS: u32> GlobalKeys<'p, K, THREADS> {
         let mut next = self.first_thread_vector();
         // Shuffling XORs a hash into the bits of the index that select the block. The hash depends only on
         // the higher bits, so every run still goes to exactly one block, and all lanes of a warp stay in the
-        // same run.
+        // same run. `>> 28` takes the top four bits of the hash, which suffice for the 16 blocks of the
+        // widest cluster.
         let permute = |next: u32| {
             if self.is_shuffled {
                 next ^ ((hash_u32(next & !(self.group_size * WARP_SIZE - 1)) >> 28 & (self.group_size - 1))

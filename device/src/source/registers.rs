@@ -13,7 +13,7 @@ impl<K: Key> Segment<'_, K> {
     /// # Safety
     ///
     /// All 32 lanes must call this function together, and consecutive lanes must pass consecutive values of
-    /// `first`.
+    /// `first`. `first` must be less than `STEP`, because a full tile is loaded without bounds checks.
     #[inline(always)]
     pub unsafe fn load_ordered_tile<const ITEMS: usize, const STEP: u32>(
         &self,

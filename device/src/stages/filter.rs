@@ -22,8 +22,8 @@ use crate::source::{GlobalKeys, LoadedVector, batch_mask};
 ///
 /// # Safety
 ///
-/// All threads of the block must call this function together. Nothing else may use `candidates`, or the
-/// single word of `counter`, during the call.
+/// All threads of the block must call this function together. `candidates` must have space for `capacity`
+/// items. Nothing else may use `candidates`, or the single word of `counter`, during the call.
 #[inline(always)]
 pub unsafe fn filter<K: Key, const THREADS: u32>(
     keys: &GlobalKeys<'_, K, THREADS>,
@@ -46,9 +46,11 @@ pub unsafe fn filter<K: Key, const THREADS: u32>(
         }
     };
     let order = keys.key_order;
-    // A *limit* tests raw keys against the cutoff's key, without converting them to ordered keys.
+    // A `KeyLimit` compares keys with the cutoff's key as they are stored, without converting them to ordered
+    // keys. The inclusive limit admits the cutoff's own key.
     let inclusive_limit = order.key_limit(order.total_order_limit(cutoff.ordered));
-    // The strict limit excludes the cutoff's own key. It applies to the vectors whose ties are dropped.
+    // The strict limit excludes the cutoff's own key. It applies to the vectors whose ties are dropped. If
+    // the cutoff's key is the best possible key, no key is better, so those vectors are dropped whole.
     let (strict_limit, can_have_better_keys) =
         (order.key_limit(order.total_order_limit_below(cutoff.ordered)), cutoff.ordered != K::Ordered::BEST);
     let drops_some_ties = cutoff.preference < preference.max_value();

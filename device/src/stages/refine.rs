@@ -45,7 +45,8 @@ impl<W: OrderedKey> KthSearch<W> {
 ///
 /// All threads of the group must call this function together, with the same `search`. A block barrier must
 /// have followed the last write to `source`, unless each thread reads only the items that it wrote itself.
-/// The group must have at least `search.k` items whose ordered key is at most [`KthSearch::max_key`].
+/// The group must have at least `search.k` items whose ordered key is at most [`KthSearch::max_key`]. Nothing
+/// else may use the group's histogram during the call.
 #[inline(always)]
 pub unsafe fn refine<G, S, W>(
     group: &mut G,
@@ -69,6 +70,7 @@ where
     loop {
         if !has_better_bucket && tied_key.is_none() && interval.min == interval.max {
             tied_key = Some(interval.min);
+            // With a shift of 0, `from_shifted` only converts a number to the type `W`.
             let max = W::from_shifted(preference.max_value(), 0);
             interval = KeyInterval { min: W::BEST, max, ..interval };
         }
@@ -99,6 +101,7 @@ where
         }
         let bucket = group.find_bucket(interval.k);
         let k_in_bucket = interval.k.wrapping_sub(bucket.count_before);
+        // If the k-th item is better than the interval, the new interval consists of all better keys.
         interval = if has_better_bucket && bucket.index == 0 {
             KeyInterval {
                 min: W::BEST,

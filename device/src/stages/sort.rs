@@ -90,7 +90,8 @@ impl<W: OrderedKey, const THREADS: u32, const ITEMS: usize> SortBuffer<W, THREAD
     /// # Safety
     ///
     /// All threads of the block must call this function together, after a barrier that follows the last write
-    /// to the memory that the closures read.
+    /// to the memory that the closures read. `count` must be the same in all threads, and must not exceed the
+    /// buffer's capacity.
     #[inline(always)]
     pub unsafe fn write_sorted_from<K: Key<Ordered = W>>(
         &self,

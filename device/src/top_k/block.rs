@@ -49,7 +49,8 @@ pub struct BlockTopK<W, const THREADS: u32, const BUCKETS: u32, const ITEMS: usi
 impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
     BlockTopK<W, THREADS, BUCKETS, ITEMS>
 {
-    // The radix selection is that of the grid kernel, so it uses that kernel's policy and memory layout.
+    // Pruning runs the same radix selection as the grid kernel, so it uses that kernel's policy and memory
+    // layout.
     const POLICY: GridPolicy = GridPolicy { threads: THREADS, buckets: BUCKETS };
     /// The number of slots in the buffer.
     const CAPACITY: u32 = THREADS * ITEMS as u32;
@@ -57,6 +58,7 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
     /// The largest supported `k`. The buffer must hold `k` items plus one new item per thread.
     pub const MAX_K: u32 = Self::CAPACITY - THREADS;
     /// The number of bytes that this type uses, at the start of the block's dynamic shared memory.
+    /// They include two scratch areas of 4-byte words for the prefix sums.
     pub const SHARED_BYTES: u32 =
         Self::MEMORY.bytes.next_multiple_of(16) + 8 * block_scan_scratch_words(THREADS);
 
@@ -67,8 +69,8 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
     ///
     /// # Safety
     ///
-    /// * All threads of the block must call this function together, with the same `k`. They must also call
-    ///   each method together.
+    /// * The block must have `THREADS` threads, all of which must call this function together, with the same
+    ///   `k`. They must also call each method together.
     /// * The launch must provide [`SHARED_BYTES`](Self::SHARED_BYTES) of dynamic shared memory. Nothing else
     ///   may use that memory until [`finish`](Self::finish) has returned and a block barrier has followed.
     #[inline(always)]

@@ -42,6 +42,7 @@ impl<W: OrderedKey> WarpTopK<W> {
     #[inline(always)]
     pub unsafe fn insert(&mut self, item: Option<(W, u32)>) {
         let item = item.unwrap_or(Self::NONE);
+        // The mask keeps the lane number valid if `k` is 0.
         let kth_lane = self.k.wrapping_sub(1) & (WARP_SIZE - 1);
         let (kth_key, kth_index) = (
             warp::shuffle(FULL_MASK, self.lane_item.0, kth_lane),
@@ -55,6 +56,7 @@ impl<W: OrderedKey> WarpTopK<W> {
         // Lane `l` keeps the better of its own item and the new item of rank `31 − l`. This leaves the 32
         // best of all 64 items, as a bitonic sequence.
         let mut best = [self.lane_item.min(sorted[0].shuffle_xor(WARP_SIZE - 1))];
+        // Sort the bitonic sequence, starting with the comparisons between lanes that are 16 apart.
         warp_bitonic_merge(&mut best, WARP_SIZE / 2);
         [self.lane_item] = best;
     }

@@ -11,10 +11,11 @@
 //! 4. *Write.* Each thread stores the indices of its selected items at their offsets in shared memory. A
 //!    single loop over the offsets then writes the items to the output row.
 //!
-//! If there are very few candidates, a shortcut replaces steps 2 to 4. For k up to 128, one warp selects from
-//! up to 256 candidates (see `stages::candidates`). That limit is 96 in the kernels for calls with few
-//! segments, which give each segment more threads. For larger k, the whole block selects from up to 512
-//! candidates (see `write_best`), unless the output is sorted and the call prefers larger indices.
+//! The keys that pass the bound are the *candidates*. If there are very few candidates, a shortcut replaces
+//! steps 2 to 4. For k up to 128, one warp selects from up to 256 candidates (see `stages::candidates`). The
+//! limit is 96 candidates in the kernels for calls with few segments, which give each segment more threads.
+//! For larger k, the whole block selects from up to 512 candidates (see `write_best`), unless the output is
+//! sorted and the call prefers larger indices.
 //!
 //! If the call asks for a deterministic set or for sorted output, ties are broken by index. The module
 //! `write_sorted` sorts the output in shared memory. If the keys do not fit there along with the indices, a
@@ -22,8 +23,8 @@
 //! sorted and the segment fits in shared memory, the planner uses `sort::segment` instead of this kernel.
 //!
 //! The selection loads each key once. If the keys change while the kernel runs, the result is wrong, but no
-//! access is out of bounds. The sort reloads the selected keys only once, so the keys that it puts into
-//! buckets are the same keys from which it has computed the range of the buckets.
+//! access is out of bounds. In particular, the sort reloads each selected key only once. A key therefore
+//! cannot fall outside the buckets, whose range the sort has computed from the same loads.
 
 mod pass;
 pub(super) mod tile;
@@ -172,7 +173,8 @@ pub(super) unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, con
             }
             tile.select_best(&bound, staged, k, params.flags)
         } else {
-            // All keys are selected, so one interval holds them all.
+            // All keys are selected. Describe them as one interval that holds all keys, with no better keys
+            // before it.
             PartitionedItems {
                 better: ItemSet::EMPTY,
                 in_interval: tile.valid_items(),
@@ -261,13 +263,15 @@ impl<K: Key> SharedSegmentState<K> {
     }
 }
 
-/// Repairs the candidate buffer if some threads could add only the indices of their candidates, by reloading
-/// the keys from global memory. Returns the number of candidates, as [`CandidateBuffer::reload_missing_keys`]
-/// does. Each key is clamped to `bound`, in case it has changed since the first load.
+/// Reloads the keys of the candidate buffer from global memory. This is needed if a thread's keys did not fit
+/// in the staging area, so that the thread could add only their indices to the buffer. Returns the number of
+/// candidates, as [`CandidateBuffer::reload_missing_keys`] does. Each key is clamped to `bound`, in case it
+/// has changed since the first load.
 ///
 /// # Safety
 ///
-/// All threads of the block must call this function together, with the same `count`.
+/// All threads of the block must call this function together, with the same `count`, after a barrier that
+/// follows the last addition to `candidates`.
 #[inline(always)]
 unsafe fn complete_candidates<K: Key, const THREADS: u32>(
     candidates: CandidateBuffer<K::Ordered>,

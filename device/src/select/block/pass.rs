@@ -1,5 +1,6 @@
 //! One radix pass of a thread block, which builds a histogram in shared memory and finds the bucket that
-//! holds the k-th key.
+//! holds the k-th key. A pass calls `clear`, then counts each key after a barrier, and ends with
+//! `find_kth_bucket`.
 
 use crate::arch::shared::Shared;
 use crate::arch::{block, thread};

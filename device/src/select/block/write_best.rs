@@ -1,13 +1,15 @@
 //! Uses a whole block to select the k best of up to 512 [candidates](crate::stages::candidates) and to write
-//! them to the output row. This is for values of k so large that a single warp would be slower.
+//! them to the output row. The block kernel uses this file when k is so large that a single warp would be
+//! slower.
 //!
 //! For unsorted output, a histogram of the candidates finds the *boundary bucket*, which holds the k-th item.
 //! The candidates in better buckets are written immediately. One warp then ranks the few candidates in the
 //! boundary bucket, and writes the best of them.
 //!
-//! Sorted output goes through the [select stage](crate::stages::select) instead. That stage is not used for
-//! unsorted output, for two reasons. It executes more instructions than the steps above. And it gives up if a
-//! bucket is too full, so the segment's keys would have to stay in registers for a fallback.
+//! Sorted output goes through the [select stage](crate::stages::select) instead. Unsorted output avoids the
+//! select stage for two reasons. First, the stage executes more instructions than the steps above. Second,
+//! the stage gives up if a bucket is too full, so the segment's keys would have to stay in registers for a
+//! fallback.
 
 use super::pass::BlockRadixPass;
 use super::write_sorted::{BlockItemList, write_candidates_sorted};
@@ -60,8 +62,9 @@ impl<W: OrderedKey> CandidateBuffer<W> {
     /// # Safety
     ///
     /// All `THREADS` threads of the block must call this function together, with the same `count` and
-    /// `interval`, after a barrier that follows the last [`add`](Self::add). `memory` must be laid out for
-    /// `interval.k` items, its histogram must be the one that `pass` uses, and nothing else may use it.
+    /// `interval`, after a barrier that follows the last [`add`](Self::add). `count` must be in
+    /// `interval.k..=capacity`. `memory` must be laid out for `interval.k` items, its histogram must be the
+    /// one that `pass` uses, and nothing else may use it.
     #[inline(always)]
     pub(super) unsafe fn write_best_by_block<K: Key<Ordered = W>, const THREADS: u32>(
         self,
@@ -162,6 +165,7 @@ impl<W: OrderedKey> CandidateBuffer<W> {
         if thread_index < boundary_count {
             let rank = boundary.items.rank_among_best(thread_index, boundary_count, boundary_k, preference);
             if rank < boundary_k {
+                // The `boundary_k` selected items of the boundary bucket come last in the row.
                 let offset = interval.k.wrapping_sub(boundary_k).wrapping_add(rank);
                 let item = (offset, boundary.items.index(thread_index), boundary.items.ordered(thread_index));
                 segment.write_item(row, item, key_order);

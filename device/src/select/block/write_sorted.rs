@@ -1,8 +1,9 @@
 //! Writes the output row of the block algorithm in sorted order, by key and then by index.
 //!
-//! The [select stage](crate::stages::select) does the sorting, but it *declines* (gives up without writing
-//! anything) if too many items fall into one bucket. [`write_selected_sorted`] then tries again with separate
-//! buckets for the items that tie at the worst key. The last resort is a bitonic network.
+//! The [select stage](crate::stages::select), which is a bucket sort, does the sorting, but it *declines*
+//! (gives up without writing anything) if too many items fall into one bucket. [`write_selected_sorted`] then
+//! tries again with separate buckets for the items that tie at the worst key. The last resort is a bitonic
+//! network.
 
 use super::pass::BUCKETS;
 use crate::arch::shared::Shared;
@@ -61,6 +62,8 @@ pub(super) unsafe fn write_selected_sorted<K: Key, const THREADS: u32>(
     stage.clear_histogram();
     let warp_extremes = Shared::carve(memory.warp_min_max, const { extremes_scratch_len(THREADS) });
     let (min_key, max_key) = block_extremes::<K::Ordered, THREADS>(warp_extremes, min_key, max_key);
+    // The bucket map assigns each item to a bucket by its key, and then by the `index_bits` bits of its
+    // index.
     let index_bits = segment.len().wrapping_sub(1).bit_length();
     let mut bucket_map = UniformBucketMap::for_key_order(min_key, max_key, key_order, index_bits, BUCKETS);
     // Finding the low bits that all keys share takes a pass over all items. It is worthwhile only if the
@@ -104,7 +107,8 @@ unsafe fn count_equal_low_bits<W: OrderedKey, const THREADS: u32>(
     warp_extremes: Shared<W>,
 ) -> u32 {
     // `distance ^ (distance - 1)` is a mask of the bits up to and including the lowest set bit of `distance`.
-    // The smallest such mask therefore ends at the lowest bit in which any key differs from `min_key`.
+    // For example, 0b1100 gives 0b0111. The smallest of these masks therefore ends at the lowest bit in which
+    // any key differs from `min_key`. `from_shifted(1, 0)` is the number 1 as a `W`.
     let mut min_mask = W::WORST;
     items.for_each(|ordered, _| {
         let distance = ordered.wrapping_sub(min_key);
@@ -122,7 +126,7 @@ unsafe fn count_equal_low_bits<W: OrderedKey, const THREADS: u32>(
 ///
 /// All `THREADS` threads of the block must call this function together. A barrier must have followed the last
 /// write to `candidates`, and the last use of `memory`, which must be laid out for the number of selected
-/// items. The call must not prefer larger indices.
+/// items. There must be at least that many candidates, and the call must not prefer larger indices.
 #[inline(always)]
 pub(super) unsafe fn write_candidates_sorted<K: Key, const THREADS: u32>(
     segment: &Segment<'_, K>,
@@ -148,8 +152,9 @@ pub(super) unsafe fn write_candidates_sorted<K: Key, const THREADS: u32>(
 ///
 /// # Safety
 ///
-/// All threads of the block must call this function together, after the select stage has declined. The sort
-/// puts smaller indices first, so if the call prefers larger indices, all candidates must be selected.
+/// All threads of the block must call this function together, after the select stage has declined, which
+/// means that it has given up without writing anything. The sort puts smaller indices first, so if the call
+/// prefers larger indices, all candidates must be selected.
 #[inline(always)]
 unsafe fn bitonic_sort_and_write<K: Key, const THREADS: u32>(
     segment: &Segment<'_, K>,

@@ -49,9 +49,9 @@ pub(super) enum ExpectedFit {
     Overflow,
 }
 
-/// Returns the maximum number of delegates that may pass the bound for the kernel to try
-/// [ranking](super::ranking) all candidates without a radix pass. The limit is an estimate: slightly more
-/// keys than delegates pass, because several keys of one delegate's group can pass.
+/// Returns the maximum number of delegates that may pass the bound for the kernel to try [`ranking`] all
+/// candidates without a radix pass. The limit is an estimate: slightly more keys than delegates pass, because
+/// several keys of one delegate's group can pass.
 #[inline(always)]
 fn max_rankable_delegates<K: Key, T: RadixTuning>(
     delegate_groups: DelegateGroups,
@@ -63,7 +63,8 @@ fn max_rankable_delegates<K: Key, T: RadixTuning>(
         assert!(max_keys <= T::POLICY.list_capacity);
         max_keys
     };
-    // If only the resident delegates were counted, scale the limit by the fraction that is resident.
+    // If only the delegates of the keys in shared memory were counted, scale the limit by their fraction of
+    // all delegates.
     if source == BoundSource::ResidentDelegates {
         delegate_groups.resident_portion(max_keys)
     } else {
@@ -71,9 +72,9 @@ fn max_rankable_delegates<K: Key, T: RadixTuning>(
     }
 }
 
-/// Waits for the resident keys to be loaded, and returns a bound on the `k`-th key. The delegates are counted
-/// as their keys arrive. If there are too few delegates for a good bound, the returned interval covers all
-/// keys.
+/// Waits for the resident keys, which stay in shared memory, to be loaded, and returns a bound on the `k`-th
+/// key. The delegates are counted as their keys arrive. If there are too few delegates for a good bound, the
+/// returned interval covers all keys.
 ///
 /// # Safety
 ///

@@ -47,7 +47,7 @@ impl<'s, 'p, K: Key, T: RadixTuning> RadixCandidates<'s, 'p, K, T> {
             });
             mask
         };
-        // Registers cannot be indexed by a run-time value, so each candidate is reloaded from its stage.
+        // Registers cannot be indexed by a run-time value, so each candidate is reloaded from shared memory.
         let mut add_staged = |tile: ThreadTile| {
             let mut remaining_mask = candidate_mask(&tile);
             if remaining_mask != 0 {
@@ -67,6 +67,8 @@ impl<'s, 'p, K: Key, T: RadixTuning> RadixCandidates<'s, 'p, K, T> {
         } else {
             range.for_each_resident_tile(0, range.resident_keys, &mut add_staged);
         }
+        // These keys are not in shared memory, so an unrolled loop tests each key's bit instead of reloading
+        // the candidates.
         range.for_each_nonresident_tile(&mut |tile: ThreadTile| {
             let mask = candidate_mask(&tile);
             if mask != 0 {

@@ -1,4 +1,4 @@
-//! The part of a segment that one block works on: a contiguous range of chunks and, at the ends of the
+//! The portion of a segment that one block works on: a contiguous range of chunks and, at the ends of the
 //! segment, a few *edge keys*.
 //!
 //! A chunk is loaded by one bulk copy, so it starts and ends at an aligned address. The edge keys are the
@@ -29,8 +29,8 @@ pub(super) struct ChunkRange<'p, K: Key, T> {
     pub(super) first_index: u32,
     /// The number of keys that stay in shared memory for the whole kernel. It is 0 if chunks are streamed.
     pub(super) resident_keys: u32,
-    /// The number of keys in chunks that are not resident. Each sweep loads them from global memory, or
-    /// through the ring if chunks are streamed.
+    /// The number of keys in this block's chunks that do not stay in shared memory. Each sweep loads them
+    /// from global memory, or through the ring if chunks are streamed.
     pub(super) nonresident_keys: u32,
     /// The number of head keys in the low 16 bits, and of tail keys in the high 16 bits. Packing them saves a
     /// register.
@@ -160,7 +160,8 @@ impl<'p, K: Key, T: RadixTuning> ChunkRange<'p, K, T> {
     pub(super) fn load_key(&self, index: u32) -> K {
         let position = index.wrapping_sub(self.first_index);
         let is_staged = if const { T::STREAMS_CHUNKS } {
-            // If the range does not fit in the ring, we cannot tell here which chunks are currently staged.
+            // If the range does not fit in the ring, it is not known here which chunks are currently in a
+            // stage.
             position < self.chunk_key_count() && self.chunk_key_count() <= self.memory.staged_keys.len()
         } else {
             position < self.resident_keys

@@ -1,6 +1,6 @@
 //! The destination of the selected items. Unsorted items go directly to the output row. If the output is
-//! sorted, they go to the *sort buffer*, which follows the stages in the leader's shared memory. The leader
-//! then sorts and writes them.
+//! sorted, they go to the *sort buffer*, in the shared memory of one block, the *leader*, which then sorts
+//! and writes them. The sort buffer follows the stages, which are the buffers that hold the block's keys.
 
 use super::group::RadixGroup;
 use super::memory::RadixSharedMemory;
@@ -34,8 +34,8 @@ impl<K: Key, T: RadixTuning> Destination<K, T> {
     #[inline(always)]
     pub(super) fn new(params: &KernelParams, memory: RadixSharedMemory<K, T>, k: u32) -> Self {
         let sorts = params.flags.contains(Flags::SORTED);
-        // `order()` is the policy of the sort, and `list_capacity` is the number of items for which the
-        // launch provides sort memory.
+        // `launch.list_capacity` is the number of items for which the launch provides sort memory. The sort
+        // policy's capacity is the number that the block's threads can sort.
         let sort_capacity = if sorts {
             k.min(params.launch.list_capacity).min(const { T::POLICY.sort_policy().capacity() })
         } else {
@@ -77,7 +77,7 @@ impl<K: Key, T: RadixTuning> Destination<K, T> {
             segment.write_key(offset, index, key);
         } else if offset < self.sort_capacity {
             let ordered = key_order.ordered(key);
-            // A 32-bit ordered key shares one word with its index. A 64-bit key takes the whole word.
+            // A 32-bit ordered key shares one 64-bit word with its index. A 64-bit key takes the whole word.
             let is_64_bit = <K::Ordered as Scalar>::BYTES > 4;
             let word = if is_64_bit { ordered.widen() } else { ordered.widen() << 32 | u64::from(index) };
             // SAFETY: the launch provides shared memory for `sort_capacity` items.

@@ -46,7 +46,8 @@ impl<K: Key, T: RadixTuning> RadixGroup<K, T> {
         self.width == 1
     }
 
-    /// Returns the rank of the leader, which is the last block in [scan order](ScanOrder).
+    /// Returns the rank of the leader, which is the last block in [scan order](ScanOrder), the order in which
+    /// the blocks get their output offsets.
     #[inline(always)]
     pub(super) fn leader_rank(&self) -> u32 {
         self.scan_order.leader(self.width)
@@ -100,8 +101,8 @@ impl<K: Key, T: RadixTuning> RadixGroup<K, T> {
         }
     }
 
-    /// Loads element 0 of the leader's copy of `words`. Call this only after the pass that wrote the value,
-    /// and before the group barrier of the [scatter](super::scatter).
+    /// Loads element 0 of the leader's copy of `words`. Call this only after the radix pass that wrote the
+    /// value, and before the group barrier of the [scatter](super::scatter).
     #[inline(always)]
     pub(super) fn load_from_leader<W: Scalar>(&self, words: Shared<W>) -> W {
         if self.is_single_block() {

@@ -1,5 +1,6 @@
 //! Histograms over all blocks of the group. Each block counts its keys in its own shared memory. The counts
-//! are then summed in the leader's memory, and the leader finds the bucket that contains the k-th item.
+//! are then summed in the memory of one block, the *leader*, which finds the bucket that contains the k-th
+//! item.
 
 use super::group::RadixGroup;
 use super::memory::{RadixSharedMemory, state_word};
@@ -24,7 +25,8 @@ pub(super) enum HistogramMerge {
 }
 
 impl<K: Key, T: RadixTuning> RadixGroup<K, T> {
-    /// An extra bucket for the keys that a pass ignores, which saves a branch. Its count is never read.
+    /// An extra bucket in which a pass counts the keys that it ignores, so that counting needs no branch. Its
+    /// count is never read.
     pub(super) const DISCARD_BUCKET: u32 = RadixSharedMemory::<K, T>::BUCKETS;
 
     /// Adds one to `bucket` in this block's histogram.
@@ -40,10 +42,10 @@ impl<K: Key, T: RadixTuning> RadixGroup<K, T> {
     /// Sums the histograms of all blocks, finds the bucket that contains the `k`-th item, and clears the
     /// histograms. Takes two group barriers.
     ///
-    /// After a pass over keys, each block except the leader has updated two counters. It has added the number
-    /// of its keys before the bucket to [`state_word::BLOCK_BETTER_COUNT`], and stored the number of its keys
-    /// in the bucket in [`state_word::BLOCK_TIE_COUNT`]. After a pass over delegates, [`Self::min_key`] is
-    /// available.
+    /// After a pass over keys, each block except the leader has updated two counters in its shared memory. It
+    /// has added the number of its keys before the bucket to [`state_word::BLOCK_BETTER_COUNT`], and stored
+    /// the number of its keys in the bucket in [`state_word::BLOCK_TIE_COUNT`]. After the pass over the
+    /// delegates, from which the bound comes, [`Self::min_key`] is available.
     ///
     /// With [`HistogramMerge::Pull`] and the outcome [`RadixPassOutcome::Rankable`], only the leader's
     /// histogram is cleared. [Ranking](super::ranking) reuses the histograms as receive buffers, and its keys
@@ -74,8 +76,8 @@ impl<K: Key, T: RadixTuning> RadixGroup<K, T> {
         let first_bucket = thread::index() * 4;
         let has_buckets = first_bucket < const { RadixSharedMemory::<K, T>::BUCKETS };
         let (is_leader, mut counts) = (self.is_leader(), Vec16([0; 4]));
-        // Thread 0 fences for its whole block. That fence also covers the other threads' reads of the
-        // previous pass's result from the leader, because those reads precede the block barrier below.
+        // Thread 0's fence in `sync` also orders the accesses that the block's other threads made before the
+        // block barrier below. These include their reads of the previous pass's result from the leader.
         let mut needs_fence = thread::index() == 0;
         if let Some(min_key) = min_key {
             // SAFETY: all lanes of the warp are here.
@@ -136,7 +138,7 @@ impl<K: Key, T: RadixTuning> RadixGroup<K, T> {
             if !is_leader && has_buckets {
                 memory.histogram.store16(first_bucket, Vec16([0; 4]));
             }
-            // Only a further pass needs this barrier. But we do not know here whether another pass follows,
+            // Only a further pass needs this barrier. But it is not known here whether another pass follows,
             // and a conditional barrier would cost registers.
             // SAFETY: the condition is the same in the whole group.
             unsafe { block::sync() };

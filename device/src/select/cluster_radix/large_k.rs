@@ -1,5 +1,6 @@
-//! The search for large k, which selects more items than the candidate buffers can hold. Delegates would give
-//! a poor bound for such a k.
+//! The search for large k, which selects more items than the candidate buffers can hold. The `radix_large_k`
+//! kernel uses it in place of `bound` and `passes`, because for such a k too many keys would pass a bound
+//! from delegates.
 //!
 //! 1. A [`sample`] of the keys gives an estimate of an interval that contains the k-th key.
 //! 2. The first pass counts all keys in a histogram over this interval, so that few keys share a bucket with
@@ -35,7 +36,7 @@ use cluster_topk_abi::params::Flags;
 /// # Safety
 ///
 /// All threads of the group must call this together, before any other step of the selection, with 0 < `k` <
-/// the segment's length.
+/// the segment's length. `T` must stream its chunks.
 #[inline(always)]
 pub(super) unsafe fn select<K: Key, T>(
     segment: &Segment<'_, K>,
@@ -75,7 +76,8 @@ pub(super) unsafe fn select<K: Key, T>(
             is_search_finished =
                 outcome != RadixPassOutcome::NeedsAnotherPass || interval.min == interval.max;
             // Copying the interval's keys to the buffer pays off if they fit and would be read more than
-            // once. Keys that are few enough to be ranked always fit.
+            // once: by another pass, or by the search among the ties that a deterministic set needs. Keys
+            // that are few enough to be ranked always fit.
             let reads_again = !is_search_finished || range.flags().contains(Flags::DETERMINISTIC);
             writes_early = !is_buffered
                 && match outcome {

@@ -1,4 +1,6 @@
-//! The load step, which initialises a block's shared memory and starts copying its chunks there.
+//! The load step, which initialises a block's shared memory and starts copying its keys there. A *chunk* is
+//! the keys of one bulk copy, and a *stage* is the buffer that receives a chunk. A *resident* chunk keeps its
+//! stage for the whole kernel.
 //!
 //! Contiguous keys are loaded by bulk copies (`cp.async.bulk`), which signal completion on mbarriers. A block
 //! can therefore read its first chunks while the others are still in flight. Resident chunks become available
@@ -47,6 +49,7 @@ impl LoadBatches {
     /// Returns the number of batches.
     #[inline(always)]
     fn count(self) -> u32 {
+        // This is `div_ceil` without its panic. `keys_per_batch` is 0 if no keys are resident.
         self.resident_keys.checked_div(self.keys_per_batch).map_or(0, |full_batches| {
             full_batches + u32::from(full_batches * self.keys_per_batch < self.resident_keys)
         })
@@ -61,7 +64,8 @@ impl LoadBatches {
 ///
 /// # Safety
 ///
-/// All threads of the group must call this together, before they use the stages or any barrier.
+/// All threads of the group must call this together, once, and before they use the stages or any barrier. If
+/// `T` streams its chunks, the segment must be contiguous.
 #[inline(always)]
 pub(super) unsafe fn start<K: Key, T>(
     segment: &Segment<'_, K>,
@@ -128,7 +132,8 @@ pub(super) unsafe fn start<K: Key, T>(
 ///
 /// # Safety
 ///
-/// Exactly one thread of the block must call this, before any thread uses the stages or the mbarriers.
+/// Exactly one thread of the block must call this, before any thread uses the stages or the mbarriers. The
+/// segment must be contiguous, and a block barrier must follow.
 #[inline(always)]
 unsafe fn start_resident_copies<K: Key, T>(segment: &Segment<'_, K>, range: &ChunkRange<'_, K, T>)
 where

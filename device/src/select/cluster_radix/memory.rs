@@ -23,7 +23,8 @@ pub(super) mod state_word {
     /// The number of this block's keys that are better than the k-th key's bucket. The leader does not keep
     /// this count, because its histogram holds the sums of all blocks.
     pub(crate) const BLOCK_BETTER_COUNT: u32 = 4;
-    /// The number of this block's keys in the k-th key's bucket. The leader does not keep this count either.
+    /// The number of this block's keys in the k-th key's bucket. The leader does not keep this count, because
+    /// its histogram holds the sums of all blocks.
     pub(crate) const BLOCK_TIE_COUNT: u32 = 5;
     /// The smallest key that any block read while it counted the delegates (up to two words). Only the
     /// leader's copy is used.
@@ -53,7 +54,8 @@ pub(super) mod state_word {
     /// The stage at which the next sweep over the ring starts, with the sweep's direction in the highest bit.
     pub(crate) const RING_POSITION: u32 = 15;
     /// For each block, the smallest key that it read while it counted the delegates (up to two words each).
-    /// Only the leader's copy is used for this. Later steps reuse the words for other values.
+    /// Only the leader's copy is used for these minima. Later steps reuse the words for other values, such as
+    /// `sent_counts` and `early_write_limit`.
     pub(crate) const BLOCK_MIN_KEYS: u32 = 16;
     /// The fields of the segment that are kept in shared memory to save registers, as 64-bit words.
     pub(crate) const SEGMENT: u32 = BLOCK_MIN_KEYS + 2 * cluster_topk_abi::arch::MAX_CLUSTER_WIDTH;
@@ -79,16 +81,17 @@ pub(super) struct RadixSharedMemory<K, T> {
     /// The unaligned keys before the segment's first chunk and after its last chunk. Slot `t` holds the key
     /// that thread `t` has loaded.
     pub(super) edge_keys: Shared<K>,
-    /// The keys of all stages, in one contiguous array.
+    /// The keys of all stages, in one contiguous array. A *stage* is a buffer for one *chunk*, which is the
+    /// keys of one bulk copy.
     pub(super) staged_keys: Shared<K>,
     tuning: core::marker::PhantomData<T>,
 }
 
 impl<K: Key, T: RadixTuning> RadixSharedMemory<K, T> {
-    /// The sizes of the chunks and stages. The last argument, here and below, is the number of bytes of
-    /// additional scratch memory.
+    /// The sizes of the chunks and stages. The argument 0 asks for no additional bytes of scratch memory.
     pub(super) const GEOMETRY: TileGeometry = TileGeometry::of(&T::POLICY, K::WIDTH, 0);
-    /// The layout of the *fixed region*, which is all arrays that precede the stages.
+    /// The layout of the *fixed region*, which consists of all arrays that precede the stages. The argument 0
+    /// asks for no additional bytes of scratch memory.
     const FIXED_REGION: FixedRegion = FixedRegion::of(&T::POLICY, K::WIDTH, 0);
     /// The number of threads per block.
     pub(super) const THREADS: u32 = T::POLICY.threads_per_block;
@@ -99,8 +102,8 @@ impl<K: Key, T: RadixTuning> RadixSharedMemory<K, T> {
             if T::POLICY.bits_per_pass < K::WIDTH.bits() { T::POLICY.bits_per_pass } else { K::WIDTH.bits() };
         let buckets = 1 << bits;
         assert!(buckets >= 4 && buckets <= 4 * Self::THREADS);
-        // Each thread loads at most one edge key. Each end of the segment has fewer than `line_keys` of them,
-        // which is the number of keys between two aligned addresses.
+        // Each thread loads at most one of the unaligned keys at the ends of the segment. Each end has fewer
+        // than `line_keys` of them, where `line_keys` is the number of keys between two aligned addresses.
         assert!(2 * (Self::GEOMETRY.line_keys() as u32 - 1) <= Self::THREADS);
         assert!(T::POLICY.load_align_bytes <= BASE_ALIGN);
         buckets
@@ -209,8 +212,9 @@ impl<K: Key, T: RadixTuning> RadixSharedMemory<K, T> {
         self.state.slice(state_word::BLOCK_MIN_KEYS, MAX_CLUSTER_WIDTH)
     }
 
-    /// In the search for large k, all keys whose ordered key is below this limit have been written early,
-    /// before the k-th key was known. The limit is stored in the second half of [`Self::block_min_keys`].
+    /// An ordered key that tells which items the search for large k has written *early*, before the k-th key
+    /// was known: all items whose ordered key is below this limit. The limit is stored in the second half of
+    /// [`Self::block_min_keys`].
     #[inline(always)]
     pub(super) fn early_write_limit(&self) -> Shared<K::Ordered> {
         self.state.slice(state_word::BLOCK_MIN_KEYS + MAX_CLUSTER_WIDTH, 2).cast()

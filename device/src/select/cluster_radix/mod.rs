@@ -1,7 +1,7 @@
 //! Radix selection of the k best keys by one thread-block cluster, for segments of any length.
 //!
-//! 1. *Load.* Each block divides its part of the segment into *chunks*. One bulk copy brings a chunk into a
-//!    *stage*, a buffer of the same size in shared memory (`load`). Chunks that get no stage are read from
+//! 1. *Load.* Each block divides its portion of the segment into *chunks*. One bulk copy brings a chunk into
+//!    a *stage*, a buffer of the same size in shared memory (`load`). Chunks that get no stage are read from
 //!    global memory whenever a pass needs them.
 //! 2. *Bound.* The best key of each small group of keys is the group's *delegate*. A histogram of the
 //!    delegates, merged across the cluster, gives a bound on the k-th key (`bound`). Keys that pass the bound
@@ -15,7 +15,9 @@
 //!    them (`destination`).
 //!
 //! The *group* is the blocks of the cluster that work on the segment, and a *group barrier* synchronises
-//! them. A *sweep* is one loop of a block over its keys.
+//! them. One block of the group, the *leader*, sums the blocks' histograms and sorts the output. A *sweep* is
+//! one loop of a block over its keys. In this module, a *stage* is always a buffer for one chunk, and is
+//! unrelated to `crate::stages`.
 //!
 //! | file | contents |
 //! | --- | --- |
@@ -33,8 +35,8 @@
 //! The planner chooses among three kernels:
 //!
 //! * `radix_resident` keeps as many keys as fit in shared memory (the *resident* keys), and reloads the
-//!   others from global memory in every pass. With a fixed cluster size of 8 blocks it is the *portable*
-//!   kernel.
+//!   others from global memory in every pass. Its version with a fixed cluster size of 8 blocks is called the
+//!   *portable* kernel.
 //! * `radix_ring` streams all chunks through a ring of stages. That is faster when keys are read more than
 //!   once and several blocks share an SM.
 //! * `radix_large_k` also streams, and adds the search for large k.
@@ -106,7 +108,11 @@ use passes::RemainingWork;
 ///
 /// The launch must have one cluster per segment, `T::POLICY.threads_per_block` threads per block, and the
 /// dynamic shared memory that the policy's [`TileGeometry`](cluster_topk_abi::layout::TileGeometry) needs for
-/// `params.launch.stages` stages. `params` must describe live device memory.
+/// `params.launch.stages` stages. For sorted output, the memory for sorting `params.launch.list_capacity`
+/// items must follow the stages. `params` must describe live device memory.
+///
+/// If `T` streams its chunks, the segments must be contiguous, and there may be at most
+/// `T::POLICY.pipeline_stages` stages.
 #[inline(always)]
 pub unsafe fn run<K: Key, T: RadixTuning>(params: &KernelParams) {
     let threads = const { T::POLICY.threads_per_block };
@@ -141,6 +147,7 @@ pub unsafe fn run<K: Key, T: RadixTuning>(params: &KernelParams) {
     } else {
         SegmentSplit::without_edges(&geometry, len)
     };
+    // If `k == len` here, the keys only have to be sorted, which one block does.
     let uses_single_block = k == len
         || fits_single_block(&geometry, len, params.launch.stages, params.launch.single_block_max_seg_size);
     let block_order = scan_order(params.flags);
@@ -156,8 +163,8 @@ pub unsafe fn run<K: Key, T: RadixTuning>(params: &KernelParams) {
         // no other block accesses an idle block's shared memory.
         return;
     }
-    // Count the delegates, to decide later whether they can give a bound. In a policy, `list_capacity` is the
-    // capacity of the candidate buffer.
+    // Count the segment's delegates, to decide later whether there are enough to give a bound. The policy's
+    // `list_capacity` is the capacity of the candidate buffer.
     let delegate_groups = DelegateGroups::new(
         &split,
         &partition,

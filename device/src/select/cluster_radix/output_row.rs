@@ -23,12 +23,13 @@ const MAX_SPARSE_KEYS_PER_32: u32 = 7;
 
 impl<K: Key> WarpRowWriter<K> {
     /// Writes the selected keys of the warp's tiles to consecutive offsets, starting at `first_offset`.
-    /// `selected_mask` has one bit per key of this lane's `tile`, and `count` is the number of selected keys
-    /// in the whole warp.
+    /// `selected_mask` has one bit per key of this lane's `tile`, which is the keys that the lane holds in
+    /// registers, and `count` is the number of selected keys in the whole warp.
     ///
     /// # Safety
     ///
-    /// All lanes of the warp must call this together, with the same `first_offset` and `count`.
+    /// All lanes of the warp must call this together, with the same `first_offset` and `count`. The tile's
+    /// keys must still be in their stage in shared memory, from which they are reloaded.
     #[inline(always)]
     pub(super) unsafe fn store<T: RadixTuning>(
         &self,
@@ -46,8 +47,8 @@ impl<K: Key> WarpRowWriter<K> {
         }
     }
 
-    /// Visits every slot of the tile in turn. In each iteration, the lanes whose key in that slot is selected
-    /// write it.
+    /// Implements [`Self::store`] for tiles with many selected keys. Iteration `i` writes key `i` of each
+    /// lane's tile, in the lanes in which that key is selected.
     ///
     /// # Safety
     ///
@@ -78,7 +79,8 @@ impl<K: Key> WarpRowWriter<K> {
         }
     }
 
-    /// Writes the first selected key of each lane, then the second, and so on until no lane has any left.
+    /// Implements [`Self::store`] for tiles with few selected keys. Writes the first selected key of each
+    /// lane, then the second, and so on until no lane has any left.
     ///
     /// # Safety
     ///

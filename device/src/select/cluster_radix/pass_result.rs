@@ -14,7 +14,8 @@ pub(super) struct PassResult {
 /// What the histograms of a pass have counted.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum CountedItems<W> {
-    /// The delegates, which are counted to find the [bound](super::bound).
+    /// The delegates, each the best key of a small group of keys, which are counted to find the
+    /// [bound](super::bound).
     Delegates {
         /// The outcome is [`RadixPassOutcome::Rankable`] if the k-th delegate's bucket and all better buckets
         /// together have at most this many delegates.
@@ -24,7 +25,7 @@ pub(super) enum CountedItems<W> {
         /// the ordered key.
         min_key: W,
     },
-    /// The keys themselves.
+    /// The keys, or the candidates among them, which are counted in every radix pass after the bound.
     Keys {
         /// The outcome can be [`RadixPassOutcome::Rankable`] only if the k-th key's bucket has at most this
         /// many keys.

@@ -37,9 +37,9 @@ pub(super) enum RemainingWork {
 ///
 /// # Safety
 ///
-/// All threads of the group must call this together, after the resident keys have been loaded. At least `k`
-/// ordered keys must be at most `initial_bound.interval.max`. No ordered key may be less than the interval's
-/// `min`, unless the bound comes from [`BoundSource::ResidentDelegates`].
+/// All threads of the group must call this together, right after `bound::find` has returned `initial_bound`.
+/// At least `k` ordered keys must be at most `initial_bound.interval.max`. No ordered key may be less than
+/// the interval's `min`, unless the bound comes from [`BoundSource::ResidentDelegates`].
 #[inline(always)]
 pub(super) unsafe fn select<K: Key, T>(
     range: &ChunkRange<'_, K, T>,
@@ -51,7 +51,8 @@ where
     T: RadixTuning,
 {
     let InitialBound { mut interval, source, expected_fit } = initial_bound;
-    // Finding a bound has merged the blocks' histograms once already, unless there is no bound.
+    // The group's first merge of its histograms must wait for all blocks to start. If there is a bound,
+    // finding it has already made that first merge.
     let mut is_first_merge = source == BoundSource::None;
     // If the bound comes from the resident keys alone, other keys may be better than `interval.min`. The
     // first pass counts such keys in bucket 0.
@@ -91,6 +92,8 @@ where
         let result = unsafe { group.merge_and_find_bucket(interval.k, counted, merge) };
         is_first_merge = false;
         interval = interval.narrow_to_bucket(result.bucket, shift, result.k);
+        // Bucket 0 has also counted the keys that are better than the interval, so it extends to the best
+        // key.
         if may_have_better_keys && result.bucket == 0 {
             interval.min = K::Ordered::BEST;
         }

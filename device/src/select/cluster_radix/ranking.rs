@@ -1,6 +1,6 @@
 //! Ranking, which ends the search when few keys remain. Every block sends its remaining keys to all blocks.
 //! Each block then counts, for each of its own keys, how many of all the remaining keys are better. That
-//! count is the key's rank, which determines its output offset. (In this file, a plain `rank` is a block's
+//! count is the key's rank, which determines its output offset. (In this file, `rank` on its own is a block's
 //! rank in the cluster, and a key's rank is called `item_rank`.)
 //!
 //! After a radix pass, the keys are sent together with the counts that the [scatter](super::scatter) needs
@@ -32,6 +32,8 @@ const LOADS_IN_FLIGHT: u32 = 4;
 /// That many keys fit in the receive buffer even if they all belong to one block. Keys narrower than 32 bits
 /// are never ranked after a pass, because many of them are equal.
 pub(super) const fn max_keys_after_pass<K: Key, T: RadixTuning>() -> u32 {
+    // This is half of a block's part of the buffer in the widest cluster. The whole part would be too much,
+    // because the part ends with an unused slot.
     if K::BYTES < 4 { 0 } else { ReceiveBuffer::<K>::capacity::<T>() / (2 * MAX_CLUSTER_WIDTH) }
 }
 
@@ -44,6 +46,8 @@ pub(super) const fn max_keys_after_bound<K: Key, T: RadixTuning>() -> u32 {
     } else {
         RadixSharedMemory::<K, T>::THREADS
     };
+    // The caller compares this limit with a count of delegates, and somewhat more keys than delegates pass
+    // the bound. An eighth is therefore left as a margin.
     limit * 7 / 8
 }
 
@@ -73,6 +77,7 @@ impl<K: Key> ReceiveBuffer<K> {
 
     /// Returns the number of items that the whole buffer can hold.
     const fn capacity<T: RadixTuning>() -> u32 {
+        // Two 32-bit buckets of the histogram make one 64-bit word.
         RadixSharedMemory::<K, T>::BUCKETS / (2 * Self::WORDS_PER_ITEM)
     }
 
@@ -151,9 +156,9 @@ impl<K: Key> ReceiveBuffer<K> {
 ///
 /// # Safety
 ///
-/// All threads of the group must call this together, and a block barrier must have followed the previous
-/// sweep over the keys. No thread may still be reading a histogram, because the keys overwrite the
-/// histograms.
+/// All threads of the group must call this together, at most once, and after a radix pass, whose barriers
+/// show that all blocks have started. A block barrier must have followed the previous sweep over the keys. No
+/// thread may still be reading a histogram, because the keys overwrite the histograms.
 #[inline(always)]
 pub(super) unsafe fn send_keys_in_interval<K: Key, T>(
     candidates: &RadixCandidates<'_, '_, K, T>,
@@ -225,6 +230,7 @@ fn store_count<K: Key, T: RadixTuning>(
 /// # Safety
 ///
 /// All threads of the group must call this together, after a bound has been found and before any radix pass.
+/// `candidates` must be the result of `RadixCandidates::collect_within_bound` for that bound.
 #[inline(always)]
 pub(super) unsafe fn try_rank_all<K: Key, T>(
     candidates: &RadixCandidates<'_, '_, K, T>,
@@ -333,7 +339,8 @@ unsafe fn all_candidates_fit<K: Key, T: RadixTuning>(
 /// # Safety
 ///
 /// All threads of the block must call this together, after the group barrier that follows
-/// [`send_all_candidates`] or [`send_count`].
+/// [`send_all_candidates`] or [`send_count`]. After `send_all_candidates`, [`all_candidates_fit`] must have
+/// returned `true`, because the counts are used as lengths without a check.
 #[inline(always)]
 pub(super) unsafe fn rank_sent_keys<K: Key, T>(
     candidates: &RadixCandidates<'_, '_, K, T>,
@@ -349,7 +356,8 @@ pub(super) unsafe fn rank_sent_keys<K: Key, T>(
         (ReceiveBuffer::<K>::new(memory, group), memory.sent_counts(), group.preference_mask());
     let item_count = counts.load(group.rank());
     // Several adjacent lanes share the comparisons for one item, and divide the sending blocks among them.
-    // Depending on the size of the group, a sender gets several lanes, or a lane gets several senders.
+    // For example, with 8 lanes per item, each of 2 senders gets 4 lanes, whereas with 16 senders each lane
+    // gets 2 senders.
     let lanes_per_item = if item_count <= const { RadixSharedMemory::<K, T>::THREADS / thread::WARP_SIZE } {
         thread::WARP_SIZE
     } else {
@@ -388,6 +396,7 @@ pub(super) unsafe fn rank_sent_keys<K: Key, T>(
                 other_slot += LOADS_IN_FLIGHT * slot_step;
             }
         }
+        // Sum the counts over the lanes that share the item.
         let mut distance = 1;
         while distance < lanes_per_item {
             // SAFETY: the loop conditions are warp-uniform, so all lanes are here.
@@ -401,6 +410,8 @@ pub(super) unsafe fn rank_sent_keys<K: Key, T>(
         }
         if lane_in_item == 0 && slot < item_count && item_rank < k {
             if reverses_ties {
+                // The selected items with this key have the ranks from `better_count` up to the end of the
+                // equal keys, or up to `k`. Mirror the item's rank within that range.
                 item_rank = better_count + ((better_count + equal_count).min(k) - 1 - item_rank);
             }
             let index = item.preference ^ preference_mask;

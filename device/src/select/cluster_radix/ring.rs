@@ -1,5 +1,6 @@
 //! The ring: a circular buffer of stages in shared memory. In every sweep over a block's keys, bulk copies
-//! stream all of the block's chunks through the ring.
+//! stream all of the block's keys through the ring. A *chunk* is the keys of one bulk copy, and a *stage* is
+//! a buffer for one chunk. The loops in `sweep` drive the ring through [`RingSweep`].
 //!
 //! Chunk `c` uses stage `c mod S`, where `S` is the number of stages. If the block has no more chunks than
 //! stages, each chunk is copied once and stays in its stage. Otherwise, consecutive sweeps visit the chunks
@@ -29,6 +30,7 @@ const BACKWARD_BIT: u32 = 1 << 31;
 /// Which chunks a sweep over the ring visits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ChunkScope {
+    /// All of the block's chunks.
     All,
     /// Only the chunks that [`start`] has copied into the stages. Use this only before the first sweep over
     /// all chunks.
@@ -123,6 +125,7 @@ impl RingSweep {
             if self.remaining_chunks > stages {
                 // SAFETY: each thread arrives exactly once for each chunk that will be replaced.
                 unsafe { empty_barrier(range, self.stage).arrive() };
+                // The stage's next copy completes in the next phase, which has the opposite parity.
                 self.phases ^= 1 << self.stage;
             }
             if thread::index() == 0 {
@@ -152,8 +155,8 @@ impl RingSweep {
         // registers are scarce.
         let range = &range.opaque();
         let stages = stage_count(range);
-        // Refill the previous chunk's stage, which most threads have finished reading by now. With a single
-        // stage, only the current chunk's stage can be refilled.
+        // `lag` is the number of chunks by which the refill trails the sweep. It is normally 1, because most
+        // threads have finished reading the previous chunk by now. With a single stage, it must be 0.
         let lag = u32::from(stages > 1);
         // The number of chunks that remained when the sweep was at the chunk that is to be replaced.
         let remaining_with_lag = self.remaining_chunks + lag;
@@ -166,8 +169,9 @@ impl RingSweep {
             );
             // The new chunk is `stages` chunks further along than the chunk that it replaces.
             let chunk = self.chunk.wrapping_add((stages - lag).wrapping_mul(self.step));
-            // SAFETY: the empty barrier has one phase for each chunk that is replaced. This phase completes
-            // when all threads have arrived for the chunk that is in the stage now.
+            // SAFETY: the empty barrier has one phase for each chunk that is replaced. The awaited phase
+            // completes when all threads have arrived for the chunk that is in the stage now. `advance` has
+            // already flipped the stage's bit in `phases`, so `^ 1` restores that chunk's parity.
             unsafe { empty_barrier(range, stage).wait(self.phases >> stage & 1 ^ 1) };
             // SAFETY: the whole block has read the stage, so the stage's previous copy is complete too.
             unsafe { start_chunk_copy(&range.segment(), range, chunk, stage) };
@@ -219,7 +223,8 @@ fn wrap_stage(stage: u32, stages: u32, step: u32) -> u32 {
 /// # Safety
 ///
 /// Exactly one thread of the block must call this, before any thread uses the stages or the mbarriers. A
-/// block barrier must follow.
+/// block barrier must follow. The segment must be contiguous, and there may be at most `pipeline_stages`
+/// stages.
 #[inline(always)]
 pub(super) unsafe fn start<K: Key, T>(segment: &Segment<'_, K>, range: &ChunkRange<'_, K, T>)
 where
@@ -227,6 +232,7 @@ where
 {
     let used_stages = chunk_count(range).min(stage_count(range));
     for stage in 0..used_stages {
+        // The only arrival at a full barrier comes from the thread that starts the copy.
         full_barrier(range, stage).init(1);
     }
     if chunk_count(range) > used_stages {
@@ -274,6 +280,7 @@ fn empty_barrier<K: Key, T>(range: &ChunkRange<'_, K, T>, stage: u32) -> Mbarrie
 where
     T: RadixTuning,
 {
+    // The empty barriers follow the full barriers in one array.
     Mbarrier::new(range.memory.barriers, const { T::POLICY.pipeline_stages } + stage)
 }
 

@@ -19,7 +19,8 @@ use crate::primitives::interval::KeyInterval;
 use crate::primitives::ordered_key::{Key, KeyOrder, OrderedKey};
 use crate::primitives::segment::Segment;
 
-/// The sample consists of runs of this many adjacent keys, because a memory access would fetch them anyway.
+/// The sample consists of runs of this many adjacent keys, because the memory access for one key fetches its
+/// neighbours anyway.
 const SAMPLE_RUN_LEN: u32 = 8;
 
 /// Loads this thread's key of the sample, or returns `None` if the segment has fewer keys than the block has
@@ -74,8 +75,9 @@ where
     let ordered = key_order.ordered(key);
     group.increment_bucket(ordered.shr(shift).low_u32());
     // Compute the k-th key's expected rank in the sample, and a margin of about three standard deviations on
-    // each side. The standard deviation is less than 12, so a margin of 36 is always enough. `k` and `len`
-    // are first scaled down, so that the product cannot overflow.
+    // each side. If the rank is `r` from the nearer end of the sample, the standard deviation is at most √r,
+    // and `r / 2 + 4` is roughly 3√r for small `r`. The standard deviation is always less than 12, so a
+    // margin of 36 is enough. `k` and `len` are first scaled down, so that the product cannot overflow.
     let scale_shift =
         (u32::BITS - len.leading_zeros()).saturating_sub(const { max_multiplicand_bits::<K, T>() });
     let expected_rank = ((k >> scale_shift) * sample_size / (len >> scale_shift).max(1)).min(sample_size);

@@ -73,7 +73,7 @@ pub(super) unsafe fn scatter<K: Key, T>(
         };
         exchange_counts(group, range.memory, better_total, round, exchange);
         if outcome == RadixPassOutcome::Rankable {
-            // Ranking writes the selected ties, so the loops below must skip them.
+            // `rank_sent_keys` writes the selected ties, so the loops below must skip them.
             cutoff = TieCutoff::NONE;
             let store = |tie_rank, index, key| {
                 destination.store(&segment, range.key_order, group, better_total + tie_rank, index, key);
@@ -83,8 +83,8 @@ pub(super) unsafe fn scatter<K: Key, T>(
         } else if range.flags().contains(Flags::DETERMINISTIC)
             && outcome != RadixPassOutcome::WholeBucketSelected
         {
-            // The ties must be chosen by index. Earlier blocks in scan order take theirs first, and this
-            // block may select at most `selected_ties` of its own.
+            // The ties must be chosen by index. Earlier blocks in scan order take theirs first, so this block
+            // selects at most `ties_still_needed` of its `block_ties`.
             let ties_before = range.memory.state.load(state_word::NEXT_TIE_OFFSET).wrapping_sub(better_total);
             let block_ties = group.block_tie_count(ties_before);
             let ties_still_needed = interval.k.saturating_sub(ties_before);
@@ -93,7 +93,8 @@ pub(super) unsafe fn scatter<K: Key, T>(
                 && block_ties <= const { max_compared_ties::<K, T>() }
                 && candidates.buffered_count().is_some()
             {
-                // The block selects only some of its few ties, so it compares them with each other.
+                // The block selects only some of its ties, and has few enough to compare them with each
+                // other.
                 tie_order = TieOrder::ByPreference;
             } else {
                 // No thread may advance the offset counters until all threads have read them above.
@@ -166,7 +167,7 @@ unsafe fn exchange_better_counts<K: Key, T: RadixTuning>(
 enum ScatterExchange {
     /// Only the counts that determine the offsets.
     CountsOnly,
-    /// The counts, and also the keys to be ranked and their number.
+    /// The counts that determine the offsets, the keys to be ranked, and the number of those keys.
     CountsAndKeys {
         /// Whether this thread has sent a key, in which case it must fence.
         has_sent: bool,

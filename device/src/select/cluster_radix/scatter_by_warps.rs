@@ -82,6 +82,8 @@ where
             (interval_counter, warp_totals >> 16)
         };
         let (first_better, first_in_interval) = claim_warp_offsets(state, counter, count);
+        // The loop below writes the better keys first, unless the fast path writes them and leaves only the
+        // keys inside the interval.
         let (mut remaining_mask, mut next_offset, mut is_better) = (better_mask, first_better, true);
         if let Some(row) = row {
             // SAFETY: the claimed offset and the count are warp-uniform.

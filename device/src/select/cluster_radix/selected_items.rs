@@ -32,7 +32,8 @@ pub(super) struct SelectedItems<'c, 's, 'p, K: Key, T> {
     pub(super) cutoff: TieCutoff,
 }
 
-/// Which of the selected items one call of the scatter writes. Only the search for large k uses two rounds.
+/// Which of the selected items one call of the scatter writes. Only the [search for large k](super::large_k)
+/// writes them in two *rounds*, which are two calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ScatterRound {
     /// All selected items, in a single round.
@@ -73,8 +74,9 @@ impl<K: Key, T: RadixTuning> SelectedItems<'_, '_, '_, K, T> {
     /// # Safety
     ///
     /// All threads of the block must call this together. A barrier must have followed the last access to the
-    /// block's histogram and offset counters. As an exception, [`state_word::NEXT_TIE_OFFSET`] may have been
-    /// read after that barrier with [`TieOrder::ByPreference`], which does not modify it.
+    /// block's histogram and offset counters. There is one exception: [`TieOrder::ByPreference`] does not
+    /// modify [`state_word::NEXT_TIE_OFFSET`], so with that order the word may have been read after the
+    /// barrier.
     #[inline(always)]
     pub(super) unsafe fn scatter_candidates(&self, count: u32, tie_order: TieOrder) {
         let (range, k) = (self.candidates.range, self.segment.selected_count());
@@ -141,11 +143,14 @@ impl<K: Key, T: RadixTuning> SelectedItems<'_, '_, '_, K, T> {
     /// # Safety
     ///
     /// All threads of the block must call this together. A barrier must have followed the last write to the
-    /// block's offset counters.
+    /// block's offset counters. The conditions of `ChunkRange::for_each_tile_until` apply too, so this must
+    /// be the block's last sweep.
     #[inline(always)]
     pub(super) unsafe fn scatter_all(&self) {
         let (range, k) = (self.candidates.range, self.segment.selected_count());
         let (state, better_total) = (range.memory.state, k - self.interval.k);
+        // The ties follow all `better_total` better keys in the row. This block's first offset for a tie
+        // therefore tells how many ties belong to the blocks that get their offsets before it.
         let ties_before = state.load(state_word::NEXT_TIE_OFFSET).wrapping_sub(better_total);
         // The leader does not count its own better keys. It is the last block to get offsets, so it has all
         // better keys that the other blocks do not.

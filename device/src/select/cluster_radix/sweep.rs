@@ -1,8 +1,9 @@
 //! *Sweeps*: the loops in which each thread visits its portion of a block's keys, one [tile](super::tile) at
 //! a time. They skip the few unaligned [edge keys](super::chunk_range) at the ends of the segment.
 //!
-//! If chunks are streamed, all keys arrive through the [ring](super::ring). Otherwise the *resident* keys
-//! stay in shared memory, and the threads load the *nonresident* keys from global memory in every sweep.
+//! A *chunk* is the keys that one bulk copy brings into a *stage*, a buffer in shared memory. If the kernel
+//! *streams* its chunks, all keys arrive through the [ring](super::ring) of stages. Otherwise the *resident*
+//! keys stay in shared memory, and the threads load the *nonresident* keys from global memory in every sweep.
 //!
 //! A *stripe* is a run of adjacent keys that has one 16-byte vector for each thread of the block. A key's
 //! *position* counts from the start of the block's first chunk.
@@ -23,7 +24,7 @@ const TILES_PER_STOP_CHECK: u32 = 4;
 /// The prefetch distance for nonresident keys, in stripes.
 const PREFETCH_DISTANCE_STRIPES: u32 = 16;
 
-/// A streamed chunk that has arrived in its stage.
+/// A chunk of keys that the ring has copied into a stage, a buffer in shared memory.
 struct StagedChunk {
     /// The number of keys in the chunk. They form a whole number of vectors, and at least one.
     len: u32,

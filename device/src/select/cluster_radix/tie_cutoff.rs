@@ -81,7 +81,8 @@ impl TieCutoff {
     pub(super) fn tile_selection_mask<K: Key>(self, tile: &ThreadTile) -> u32 {
         let keys_per_vector = const { K::PER_VEC16 as u32 };
         // A vector's indices are consecutive, and the selected indices are all on one side of
-        // `boundary_index`.
+        // `boundary_index`. If larger indices are preferred, the preference is `preference_mask - index`,
+        // which is below `limit` from the index `preference_mask + 1 - limit` upwards.
         let prefers_larger = self.preference_mask != 0;
         let boundary_index = if prefers_larger {
             self.preference_mask.wrapping_add(1).wrapping_sub(self.limit)
@@ -106,7 +107,8 @@ impl TieCutoff {
     /// # Safety
     ///
     /// All threads of the block must call this together. The block's histogram must be empty, and a barrier
-    /// must have followed the last access to it.
+    /// must have followed the last access to it. The conditions of `ChunkRange::for_each_tile` apply too,
+    /// because the search sweeps over the keys.
     #[inline(always)]
     pub(super) unsafe fn find<K: Key, T>(
         candidates: &RadixCandidates<'_, '_, K, T>,

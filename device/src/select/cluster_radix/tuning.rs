@@ -11,9 +11,10 @@ use cluster_topk_abi::policy::tunables::RADIX_THREADS;
 pub trait RadixTuning: Copy + core::fmt::Debug {
     /// The sizes of the blocks and of their buffers. The policy must be [valid](ClusterPolicy::is_valid).
     const POLICY: ClusterPolicy;
-    /// Whether every sweep over the keys streams all chunks through a ring of stages in shared memory. If
-    /// not, each stage keeps one chunk for the whole kernel, and the threads load the other chunks directly
-    /// from global memory.
+    /// Whether every loop over the keys streams all of them through a ring of *stages*. A stage is a buffer
+    /// in shared memory for one *chunk*, which is the keys of one bulk copy. Without streaming, each stage
+    /// keeps one chunk for the whole kernel, and the threads load the other chunks directly from global
+    /// memory.
     const STREAMS_CHUNKS: bool = false;
     /// Whether the kernel uses the search for large k, which requires [`Self::STREAMS_CHUNKS`]. That search
     /// gives correct results for any k.
@@ -70,7 +71,8 @@ macro_rules! impl_tuning_sort {
 #[derive(Clone, Copy, Debug)]
 pub struct StreamedTuning<T, const LARGE_K: bool>(core::marker::PhantomData<T>);
 
-/// The tuning of `radix_ring`, which streams its chunks and bounds the k-th key with delegates.
+/// The tuning of `radix_ring`, which streams its chunks and finds a bound on the k-th key before its first
+/// radix pass.
 pub type RingTuning<T> = StreamedTuning<T, false>;
 
 /// The tuning of `radix_large_k`, which streams its chunks and uses the search for large k.
@@ -92,7 +94,7 @@ impl<T: RadixTuning, const LARGE_K: bool> RadixTuning for StreamedTuning<T, LARG
     }
 }
 
-/// The tuning of `radix_resident`, from which the tunings of the other two kernels are derived.
+/// The tuning of `radix_resident`, from which [`RingTuning`] and [`LargeKTuning`] are derived.
 #[derive(Clone, Copy, Debug)]
 pub struct DefaultTuning;
 

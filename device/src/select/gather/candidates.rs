@@ -33,8 +33,8 @@ pub(super) struct GatherListHeader<W> {
 ///
 /// # Safety
 ///
-/// All threads of the block must call this function together. Nothing else may use `list`, or the block's
-/// broadcast word [`CANDIDATE_COUNT_WORD`], during the call.
+/// All threads of the block must call this function together. `list` must have space for `capacity` items.
+/// Nothing else may use `list`, or the block's broadcast word [`CANDIDATE_COUNT_WORD`], during the call.
 #[inline(always)]
 pub(super) unsafe fn find_candidates<K: Key, const THREADS: u32, const BUCKETS: u32>(
     block: &BlockGroup<THREADS, BUCKETS>,

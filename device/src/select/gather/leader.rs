@@ -1,5 +1,5 @@
-//! The last step of the cluster version of gather, in which the leader selects the k best of all blocks'
-//! candidates and writes them to the output row.
+//! The last step of the cluster version of gather, in which the leader, the block of rank 0, selects the k
+//! best of all blocks' candidates and writes them to the output row.
 
 use crate::arch::{Scalar, block, opaque};
 use crate::group::BlockGroup;
@@ -25,7 +25,8 @@ pub(super) const BUCKETS: u32 = SampledClusterPolicy::BUCKETS;
 ///
 /// All `THREADS` threads of the block must call this function together, after a barrier that follows the last
 /// write to the candidates. Either all threads or none must pass `None`. The launch must provide
-/// [`SampledClusterPolicy::selection_memory`] at the start of shared memory, and nothing else may use it.
+/// [`SampledClusterPolicy::selection_memory`] at the start of shared memory, and nothing else may use it. The
+/// number of selected items must be from 1 to `params.launch.list_capacity`.
 #[inline(always)]
 pub(super) unsafe fn select_and_write<K: Key, const THREADS: u32>(
     segment: &Segment<'_, K>,
@@ -75,8 +76,8 @@ unsafe fn write_within_cutoff<K: Key, const THREADS: u32>(
 ) {
     let (key_order, list_capacity) =
         (KeyOrder::from_params(segment.params), opaque(segment.params.launch.list_capacity));
-    // This is the layout of `selection_memory`, which has space for 0 candidates because they are stored
-    // elsewhere.
+    // This is the layout that `SampledClusterPolicy::selection_memory` returns. Its capacity for candidates
+    // is 0, because the candidates are in the cluster's lists.
     let memory = GridMemory::new(
         GridPolicy { threads: THREADS, buckets: BUCKETS },
         <K::Ordered as Scalar>::BYTES,
@@ -88,7 +89,8 @@ unsafe fn write_within_cutoff<K: Key, const THREADS: u32>(
     let mut group = BlockGroup::<THREADS, BUCKETS>::new(&memory);
     let sort =
         SortBuffer::<K::Ordered, THREADS, SORT_ITEMS_PER_THREAD>::carve(memory.list_or_sort, sort_capacity);
-    // `rematerialized_scratch` is the scan's scratch memory, with an address that is not computed in advance.
+    // `rematerialized_scratch` is the block's scratch memory for the scatter's prefix sum. It hides the
+    // address from the compiler, which would otherwise compute it early and keep it in a register.
     let (scratch, preference) =
         (group.rematerialized_scratch(), TiePreference::from_flags(segment.flags(), segment.len()));
     let store = |offset, ordered, index| sort.set_or_write(segment, key_order, offset, ordered, index);

@@ -1,7 +1,9 @@
-//! The lists through which the blocks of a cluster send their candidates to the leader's shared memory.
+//! The lists through which the blocks of a cluster send their candidates to the shared memory of the
+//! *leader*, the block of rank 0. The kernel in `sampled_cluster` uses them.
 //!
 //! Each block first collects its candidates in its own shared memory. It then copies them to its list in the
-//! leader, and sends a header with their number to every block of the cluster.
+//! leader, and sends a header with their number to every block of the cluster. Each block calls
+//! `signal_started`, `wait_until_started`, `send_to_leader`, `broadcast_header` and `sync`, in that order.
 
 use super::candidates::GatherListHeader;
 use super::prologue::GatherMember;
@@ -36,8 +38,8 @@ impl<W: OrderedKey> GatherListHeader<W> {
 }
 
 /// One block's handle to the candidate lists of its cluster. Every block's shared memory has space for the
-/// lists of all blocks, at the same offset. A block collects its candidates in its own copy of its list, and
-/// sends them to the leader's copy.
+/// lists of all blocks, at the same offset. Block `r` collects its candidates in list `r` of its own memory,
+/// and then copies them to list `r` in the memory of the leader, block 0.
 #[derive(Clone, Copy)]
 pub(super) struct GatherLists<'p, W> {
     launch: &'p LaunchParams,
@@ -118,8 +120,8 @@ impl<'p, W: OrderedKey> GatherLists<'p, W> {
         unsafe { cluster::wait() };
     }
 
-    /// Writes the header of block `rank`'s list to the leader. Only one thread may call this function for
-    /// each `rank`. Unless that thread belongs to the leader, it must have called
+    /// Writes the header of block `rank`'s list to the leader, block 0. Only one thread may call this
+    /// function for each `rank`. Unless that thread belongs to the leader, it must have called
     /// [`wait_until_started`](Self::wait_until_started).
     #[inline(always)]
     fn set_leader_header(&self, rank: u32, header: GatherListHeader<W>) {
@@ -178,7 +180,8 @@ impl<'p, W: OrderedKey> GatherLists<'p, W> {
     /// leader may call this function.
     #[inline(always)]
     pub(super) fn thread_candidates<const THREADS: u32>(&self, list_count: u32) -> GatherThreadCandidates<W> {
-        // The threads are divided equally among the lists, so each list has `stride` threads.
+        // The threads are divided equally among the lists, so each list has `stride` threads. The size of the
+        // group is a power of two, so shifts replace the divisions.
         let stride = THREADS >> self.member.group_size.trailing_zeros();
         let (rank, first_slot) = (thread::index() >> stride.trailing_zeros(), thread::index() & (stride - 1));
         let count = if rank < list_count { self.header(rank).count.min(self.list_capacity()) } else { 0 };

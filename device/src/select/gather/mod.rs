@@ -1,5 +1,5 @@
-//! Selects the k best keys of a long segment with a group of thread blocks. The blocks read the keys once,
-//! and synchronise with each other once.
+//! Selects the k best keys of a long segment with a group of thread blocks. The blocks usually read the keys
+//! once, and synchronise with each other once. One block, the *leader*, combines their results.
 //!
 //! ```text
 //! each block:  finds its segment and its rank in the group

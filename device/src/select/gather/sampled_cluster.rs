@@ -1,5 +1,6 @@
 //! The cluster version of gather. It estimates a bound on the k-th key from a sample, and collects the
-//! candidates in the leader's shared memory.
+//! candidates in the shared memory of the *leader*, the block of rank 0. The leader then selects from them
+//! and writes the output row.
 
 use super::candidates::find_candidates;
 use super::leader::{BUCKETS, select_and_write};
@@ -50,6 +51,7 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &KernelParams) {
         // `opaque` stops the compiler from reusing the earlier value.
         let segment = Segment::<K>::new(params, opaque(member.segment_index).into());
         if !lists_are_complete(&segment, member, lists) {
+            // Every block must have read the headers before the retry overwrites them.
             cluster::sync();
             gather::<K, THREADS>(&segment, member, lists, /* is_retry */ true);
         }
@@ -63,8 +65,9 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &KernelParams) {
     let segment = Segment::<K>::new(params, opaque(member.segment_index).into());
     let candidates = lists_are_complete(&segment, member, lists)
         .then(|| lists.thread_candidates::<THREADS>(member.group_size));
-    // The filter never drops an item that is better than one that it keeps, so complete lists include the k
-    // best items. If the lists are incomplete even after the retry, the leader selects from all keys.
+    // The lists are *complete* if none has overflowed and they hold at least k candidates in total. They then
+    // include the k best items, because the filter never drops an item that is better than one that it keeps.
+    // If the lists are incomplete even after the retry, the leader selects from all keys.
     // SAFETY: all threads of the leader are here, and a barrier has followed the last write to the lists.
     unsafe { select_and_write::<K, THREADS>(&segment, candidates) };
 }
@@ -111,7 +114,7 @@ unsafe fn gather<K: Key, const THREADS: u32>(
     let keys = if is_retry { keys.shuffled() } else { keys };
     let preference = TiePreference::from_flags(segment.flags(), segment.len());
     lists.signal_started();
-    // This step needs no space for selected items, so their number is 0.
+    // The last argument is the number of selected items to make space for. This step needs no such space.
     let memory = SampledClusterPolicy::selection_memory(THREADS, <K::Ordered as Scalar>::BYTES, 0);
     let mut block = BlockGroup::<THREADS, BUCKETS>::new(&memory);
     // Taking the sample uses little memory bandwidth, so prefetch keys for the filter in the meantime.

@@ -8,9 +8,9 @@
 //! 2. *Sort.* Each lane takes 16 adjacent slots. It turns each ordered key into a *word* by putting the
 //!    position into the lowest bits, so that a comparator of the network is just a minimum and a maximum.
 //! 3. *Refine.* In the word of a 32-bit key, the position overwrites the key's lowest bits, so different keys
-//!    can appear equal. If that affects a selected key, the warp numbers the runs of keys that appear equal,
-//!    and sorts again by run number, lost bits and position. These three fit in one word, so the second sort
-//!    is exact for any keys.
+//!    can appear equal. If that affects a selected key, the warp numbers the *runs* of keys that appear
+//!    equal. It then sorts again, by run number, then by the key bits that were lost, and then by position.
+//!    These three values fit in one word, so the second sort is exact for any keys.
 //! 4. *Reorder.* If the output order differs from the order used for selecting, a final sort produces it.
 //! 5. *Write* the items with coalesced accesses.
 //!
@@ -53,6 +53,7 @@ pub unsafe fn run<K: Key<Ordered = u32>>(params: &KernelParams) {
     // The mask with which the reorder step has XORed the positions, if that step has run.
     let mut position_flip = 0;
     if tile.selected_per_row < tile.row_len || params.flags.contains(Flags::SORTED) {
+        // A narrower key leaves enough free bits in its word for the position.
         let mut has_lost_bits = K::BYTES == 4;
         let mut is_reorder_pending = needs_reorder(params.flags, tile.is_reversed);
         // All sorts share one loop, because a copy of the network for each would overflow the instruction

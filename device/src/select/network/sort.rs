@@ -19,7 +19,8 @@ pub(super) unsafe fn sort(words: &mut [u32; SLOTS_PER_LANE], len: u32) {
     let mut run_lanes = opaque(1);
     while run_lanes * (SLOTS_PER_LANE as u32) < len {
         // The first step of a merge reads the partner run backwards, so that both runs can be in ascending
-        // order.
+        // order. XORing a lane's number with `2 * run_lanes - 1` gives the lane at the mirrored position in
+        // the partner run.
         let mirrored = core::array::from_fn(|i| words[SLOTS_PER_LANE - 1 - i]);
         compare_across_lanes(words, mirrored, 2 * run_lanes - 1, run_lanes);
         let mut distance = run_lanes / 2;
@@ -27,6 +28,7 @@ pub(super) unsafe fn sort(words: &mut [u32; SLOTS_PER_LANE], len: u32) {
             compare_across_lanes(words, *words, distance, distance);
             distance /= 2;
         }
+        // The remaining steps of the merge compare words within one lane.
         merge_bitonic(words);
         run_lanes *= 2;
     }
@@ -51,6 +53,9 @@ fn merge_odd_even<const RUN: usize>(words: &mut [u32; SLOTS_PER_LANE], len: u32)
     for step in 0..RUN.ilog2() + 1 {
         let distance = RUN >> step;
         for low in 0..SLOTS_PER_LANE {
+            // Step 0 compares each word of the first run with the corresponding word of the second. In the
+            // later steps, `low` must instead have the bit `distance` set, so that the comparisons cross the
+            // boundaries between blocks of `2 * distance` words.
             let is_in_same_merge = low / (2 * RUN) == (low + distance) / (2 * RUN);
             if is_in_same_merge && (low & distance == 0) == (step == 0) {
                 compare_and_swap(words, low, low + distance);

@@ -1,5 +1,5 @@
-//! A warp's tile of rows. This file loads the keys from global memory into the tile's slots in shared memory,
-//! and writes the selected items from there to the outputs.
+//! A warp's *tile*, which is the rows that the warp sorts. This file loads the keys from global memory into
+//! the tile's slots in shared memory, and writes the selected items from there to the outputs.
 
 use crate::arch::global::Global;
 use crate::arch::opaque;
@@ -12,6 +12,7 @@ use cluster_topk_abi::key_order::{KeyType, Magnitude};
 use cluster_topk_abi::params::{Flags, KernelParams, ValueKind};
 use cluster_topk_abi::policy::NetworkPolicy;
 
+/// The number of the tile's slots that each lane loads and sorts. A slot holds one key.
 pub(super) const SLOTS_PER_LANE: usize = NetworkPolicy::SLOTS_PER_LANE as usize;
 
 /// Returns this lane's `i`-th slot in the *striped* arrangement, in which adjacent lanes have adjacent slots.
@@ -31,6 +32,7 @@ pub(super) struct NetworkTile<'p, K> {
     pub(super) row_count: u32,
     /// The number of keys in each row.
     pub(super) row_len: u32,
+    /// The smaller of k and the row length.
     pub(super) selected_per_row: u32,
     /// The number of bits in a position, which is the base-2 logarithm of the number of slots per row.
     pub(super) position_bits: u32,
@@ -125,6 +127,7 @@ impl<'p, K: Key<Ordered = u32>> NetworkTile<'p, K> {
             keys = keys.map(|key| magnitude.apply(key));
         }
         let mut ordered = KeyOrder::from_params(self.params).ordered_array(&keys);
+        // A row has `position_mask() + 1` slots, so this tests whether the rows have unused slots.
         if self.row_len <= self.position_mask() {
             // Without `opaque`, the compiler would keep the predicates of the loads in registers until here.
             let position_mask = opaque(self.position_mask());
@@ -143,8 +146,9 @@ impl<'p, K: Key<Ordered = u32>> NetworkTile<'p, K> {
     /// Loads the keys for this lane's [striped slots](striped_slot). A slot without a key gets zero.
     #[inline(always)]
     fn load_lane_keys(&self) -> [K; SLOTS_PER_LANE] {
-        // The element offset of a slot is the sum of the offsets of the set bits in its number. Each address
-        // is therefore an earlier address plus the offset of one bit.
+        // The number of slots per row is a power of two, so `element_offset` is additive over the bits of a
+        // slot's number. For example, the offset of slot 96 is the offset of slot 64 plus the offset of slot
+        // 32. Each address is therefore an earlier address plus the offset of one bit.
         let first_segment = self.segment(0);
         let first_element =
             first_segment.range.element(self.key_index(0)).wrapping_add(self.element_offset(thread::lane()));
@@ -154,6 +158,7 @@ impl<'p, K: Key<Ordered = u32>> NetworkTile<'p, K> {
             let bit = 1 << i.trailing_zeros();
             sources[i] = sources[i - bit].slice(self.element_offset(WARP_SIZE * bit as u32), 1);
         }
+        // If every slot has a key, no load needs a bounds check.
         if self.row_count * self.row_len == NetworkPolicy::SLOTS_PER_WARP {
             return core::array::from_fn(|i| sources[i].load(0));
         }
@@ -165,8 +170,8 @@ impl<'p, K: Key<Ordered = u32>> NetworkTile<'p, K> {
     }
 
     /// Returns the [`Magnitude`] map, which replaces a key with its absolute value. The key type must be
-    /// signed. It is inferred from the key masks, because matching on the key type would compile to a lookup
-    /// table in memory.
+    /// signed. Whether the keys are floats is inferred from the key masks, because matching on the key type
+    /// would compile to a lookup table in memory.
     #[inline(always)]
     fn magnitude(&self) -> Magnitude {
         let are_floats = self.params.key_masks.negative_zero != 0;
@@ -206,8 +211,8 @@ impl<'p, K: Key<Ordered = u32>> NetworkTile<'p, K> {
     /// items.
     #[inline(always)]
     fn for_each_item(&self, position_flip: u32, write: impl Fn(Segment<'p, K>, u32, u32, K)) {
-        // Divide by multiplying with a fixed-point reciprocal. This is exact for a dividend below 2^9 and a
-        // divisor of up to 2^8.
+        // An item's row is `item / selected_per_row`. Divide by multiplying with a fixed-point reciprocal.
+        // This is exact for a dividend below 2^9 and a divisor of up to 2^8.
         const FRACTION_BITS: u32 = 20;
         let reciprocal = (1 << FRACTION_BITS) / self.selected_per_row.max(1) + 1;
         for item in strided(thread::lane(), self.row_count * self.selected_per_row, WARP_SIZE) {

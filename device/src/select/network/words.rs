@@ -16,8 +16,7 @@ pub(super) struct LaneWords {
     position_mask: u32,
 }
 
-/// Returns this lane's `i`-th slot in the *blocked* arrangement, in which each lane has a run of adjacent
-/// slots.
+/// Returns this lane's `i`-th slot in the *blocked* arrangement, in which each lane's slots are adjacent.
 #[inline(always)]
 fn blocked_slot(i: usize) -> u32 {
     thread::lane() * SLOTS_PER_LANE as u32 + i as u32
@@ -66,10 +65,10 @@ impl LaneWords {
         sort(&mut self.words, self.position_mask + 1);
     }
 
-    /// Each word has lost the lowest bits of its key to the position. Checks whether these lost bits could
-    /// change which keys are selected, or their order. If so, replaces the words with words that order the
-    /// keys exactly, and returns `true`. The words must be sorted before this call, and must be sorted again
-    /// if it returns `true`.
+    /// Checks whether the key bits that the positions have overwritten, the *lost bits*, could change which
+    /// keys are selected, or their order. If so, replaces the words with words that order the keys exactly,
+    /// and returns `true`. The words must be sorted before this call, and must be sorted again if it returns
+    /// `true`.
     ///
     /// # Safety
     ///
@@ -84,12 +83,13 @@ impl LaneWords {
         let mut run_ends = 0u32;
         for i in 0..SLOTS_PER_LANE {
             let next = if i + 1 < SLOTS_PER_LANE { self.words[i + 1] } else { next_lane_first_word };
+            // The XOR exceeds the mask exactly if the two words differ above the position bits.
             if self.words[i] ^ next > self.position_mask {
                 run_ends |= 1 << i;
             }
         }
-        // The order is certain if each selected key ends a run. A row's last key is exempt, since no key
-        // follows it.
+        // The order is certain if each selected key ends a run, because no later key can then appear equal to
+        // it. A row's last key is exempt, since no key follows it.
         let selected_slots =
             self.mask_positions_below(tile.selected_per_row.min(tile.row_len.saturating_sub(1)));
         let slots_to_check =

@@ -16,7 +16,9 @@ pub(super) struct WarpSharedMemory<W: OrderedKey, const ITEMS: usize> {
     /// The area to which each lane copies its keys that pass the bound, so that it can index them at run
     /// time. See [`StagedKeys`](crate::stages::candidates::StagedKeys).
     pub(super) staging: Shared<W>,
+    /// The indices of the selected items, in output order, for output that needs no sort.
     pub(super) selected_indices: Shared<u32>,
+    /// The selected items with their ordered keys, for output that must still be sorted.
     pub(super) sort_items: SharedItems<W>,
 }
 

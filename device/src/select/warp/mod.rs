@@ -5,10 +5,10 @@
 //!    eight for k up to 128 (or up to 64, if the lane has at most eight keys). The best key of a group is its
 //!    *delegate*. If at least k delegates pass a bound, then at least k keys do. The warp finds such a bound
 //!    by removing the best delegate k times, or by bisection. For larger k it uses no bound.
-//! 2. *If there are few candidates* (up to 96, or up to 256 if k is above 64), they are copied to shared
-//!    memory, and the warp [selects from them there](crate::stages::candidates). Usually only a few more than
-//!    k keys pass the bound. As a special case, if at least k keys equal the best key, the warp takes k of
-//!    them in index order.
+//! 2. *If there are few candidates*, which are the keys that pass the bound, they are copied to shared
+//!    memory, and the warp selects from them there (see `stages::candidates`). The limit is 96 candidates, or
+//!    256 if k is above 64. Usually only a few more than k keys pass the bound. As a special case, if at
+//!    least k keys equal the best key, the warp takes k of them in index order.
 //! 3. *If there are more candidates*, bisection finds the k-th key exactly, and ballots assign the output
 //!    offsets.
 //!
@@ -54,9 +54,9 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const WARPS: u32>(params: &KernelP
     }
     let segment = Segment::<K>::new(params, segment_index);
     let base_offset = thread::warp_index() * params.launch.smem_bytes_per_warp;
-    // Only the form of this kernel with options uses `list_offset`. In that form, `select` leaves the
-    // selected indices in a list in shared memory, and `write_warp_list` writes the output row. In the plain
-    // form, `select` writes the row, and `write_warp_list` does nothing.
+    // This kernel is compiled both with and without support for options, such as masks. With options,
+    // `select` leaves the selected indices in a list at `list_offset` in shared memory, and `write_warp_list`
+    // writes the output row. Without options, `select` writes the row, and `write_warp_list` does nothing.
     let list_offset =
         base_offset + const { WarpMemory::new(<K::Ordered as Scalar>::BYTES, ITEMS as u32).list_offset() };
     // SAFETY: the early return above is uniform across the warp, so all lanes are here.
@@ -86,7 +86,7 @@ pub unsafe fn run_tile<K: Key, const ITEMS: usize, const LANES: u32>(params: &Ke
 #[inline(always)]
 pub unsafe fn run_by_length<K: Key, const WARPS: u32>(params: &KernelParams) {
     let segment_index = (thread::block_index() * WARPS + thread::warp_index()).min(params.num_segments - 1);
-    // Use the segment's full length, before any option narrows it to a window.
+    // Use the segment's full length, including any keys at its ends that an option forces into the result.
     match Segment::<K>::without_window(params, segment_index.into()).len() {
         ..=256 => run::<K, 8, WARPS>(params),
         257..=1024 => run::<K, 32, WARPS>(params),

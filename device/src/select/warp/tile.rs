@@ -2,7 +2,8 @@
 //! on the k-th key, shrinking a set of candidates that has overflowed its buffer, and selecting without that
 //! buffer.
 //!
-//! A lane's keys are numbered as its *items* `0..ITEMS`.
+//! A lane's keys are numbered as its *items* `0..ITEMS`. A *delegate* is the best key of a group of a lane's
+//! items. If at least k delegates pass a bound, then at least k keys do.
 
 use crate::arch::thread::{self, WARP_SIZE};
 use crate::arch::warp;
@@ -64,7 +65,8 @@ impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
                 *delegate = ordered.min(*delegate);
             }
         }
-        // The minimum of several delegates is the delegate of their combined groups.
+        // Smaller values of k need fewer delegates. The minimum of several delegates is the delegate of their
+        // combined groups.
         let [a, b, c, d, e, f, g, h] = delegates;
         let (first_half, second_half) = (a.min(b).min(c.min(d)), e.min(f).min(g.min(h)));
         let lane_best = first_half.min(second_half);
@@ -84,8 +86,9 @@ impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
         } else if lanes_with_best.count_ones() >= k {
             return (best, true);
         }
-        // Each lane has at least k / 32 delegates (rounded up) that are at most its `lane_limit`. The largest
-        // of these limits is therefore a valid bound, from which the bisection starts.
+        // Each lane has at least k / 32 delegates (rounded up) that are at most its `lane_limit`: one, two or
+        // four in the three branches. The largest of these limits is therefore a valid bound, from which the
+        // bisection starts.
         let lane_limit = if k <= WARP_SIZE {
             lane_best
         } else if k <= 2 * WARP_SIZE {
@@ -94,7 +97,7 @@ impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
             a.min(b).max(c.min(d)).max(e.min(f).max(g.min(h)))
         };
         let max_bound = lane_limit.warp_max();
-        // If many lanes have the same `lane_limit`, `max_bound`, then the k-th best delegate may equal it
+        // If the `lane_limit` of many lanes equals `max_bound`, the k-th best delegate may equal `max_bound`
         // too. Test for that directly, because the bisection would need one step per bit to get there.
         let lanes_at_max = || warp::ballot(warp::FULL_MASK, lane_limit == max_bound);
         if ITEMS > MAX_DELEGATES_PER_LANE && lanes_at_max().count_ones() >= WARP_SIZE / 4 {
@@ -115,8 +118,9 @@ impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
         (bound, false)
     }
 
-    /// Refills `candidates` after it has overflowed, because the bound was loose or many keys equal it. The
-    /// new candidates fit in the buffer and include the `k` best. Returns their bound and their number.
+    /// Refills `candidates` after it has overflowed, because the bound was far worse than the k-th key, or
+    /// because many keys equal the bound. The new candidates fit in the buffer and include the `k` best.
+    /// Returns their bound and their number.
     ///
     /// The function tightens the bound until the keys that are strictly better than the bound fit in the
     /// buffer. If there are fewer than `k` such keys, it adds keys that equal the bound, in the order of
@@ -126,7 +130,8 @@ impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
     ///
     /// All 32 lanes must call this function together, with the same `bound`, `k` and `preference`. Each lane
     /// passes as `staged` its keys that pass `bound`, which it has copied to shared memory. There must be at
-    /// least `k` such keys in total, and the capacity of `candidates` must be at least `k`.
+    /// least `k` such keys in total, and the capacity of `candidates` must be at least `k`. The staging area
+    /// must have `ITEMS` rows, so that a subset of the staged keys can still be found by item number.
     #[inline(always)]
     pub(super) unsafe fn shrink_candidates(
         &self,
@@ -145,6 +150,7 @@ impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
                 break better_count;
             }
             let min = self.keys.iter().fold(bound, |min, &ordered| min.min(ordered)).warp_min();
+            // With this slack, the bisection may stop as soon as the keys that pass fit in the buffer.
             bound = bisect_for_bound(&self.keys, min, bound, k, candidates.capacity - k);
             passing_items = ItemSet::matching(&self.keys, |ordered| ordered <= bound);
         };

@@ -22,8 +22,8 @@ const BUCKETS_PER_RUN: u32 = 6;
 /// sample would dominate the time for a short row.
 const SAMPLES_PER_RUN: u32 = 48;
 
-/// The minimum and maximum number of sampled items per bucket. Fewer are sampled if the part or the block's
-/// capacity is too small.
+/// The minimum and maximum number of sampled items per bucket. Fewer are sampled if there are too few items
+/// to distribute, or if the sample would not fit in the block.
 const OVERSAMPLING_RANGE: [u32; 2] = [4, 12];
 
 /// The number of items that a thread loads before it counts any of them.
@@ -32,7 +32,8 @@ const ITEMS_PER_BATCH: usize = 4;
 /// The shared memory that a block uses to distribute items into buckets.
 #[derive(Clone, Copy)]
 pub(super) struct Distributor<W, const ITEMS: usize> {
-    /// Sorts the sample. [`move_tile`](Self::move_tile) also borrows its list and its fine histogram.
+    /// Sorts the sample. [`move_tile`](Self::move_tile) also borrows the sorter's list of items and its
+    /// histogram `fine`, to group items by bucket.
     sorter: InterpolationSorter<W, ITEMS>,
     /// The lower boundary of every bucket except the first, stored as a binary search tree in which node `n`
     /// has the children `2n` and `2n + 1`. If they were stored in sorted order instead, the splitters that
@@ -135,7 +136,8 @@ impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
         let store_splitter = |rank: u32, ordered, index| {
             let bucket = rank / samples_per_bucket;
             if bucket > 0 && bucket * samples_per_bucket.get() == rank {
-                // The shifts convert the splitter's position in sorted order to its node in the tree.
+                // The shifts convert the splitter's position in sorted order to its node in the tree. With
+                // two levels, for example, the splitters of buckets 1, 2 and 3 go to the nodes 2, 1 and 3.
                 self.splitters.set((1 << levels | bucket) >> bucket.trailing_zeros() >> 1, ordered, index);
             }
         };
@@ -154,6 +156,7 @@ impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
                 *node = 2 * *node + u32::from(self.splitters.item(*node) <= ordered.with_index(index));
             }
         }
+        // The leaves below the last level are numbered from 2^`levels`, in the order of the buckets.
         nodes.map(|node| node.wrapping_sub(1 << levels))
     }
 
@@ -220,9 +223,9 @@ impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
         histogram
     }
 
-    /// Moves the records of `tile`, which is at most one run, to their buckets in the other half of the row.
-    /// The records are first grouped by bucket in the sorter's list in shared memory, so that the writes to
-    /// each bucket are coalesced. It ends with a block barrier.
+    /// Moves the records of `tile`, which has at most as many items as the sorter can hold, to their buckets
+    /// in the other half of the row. The records are first grouped by bucket in the sorter's list in shared
+    /// memory, so that the writes to each bucket are coalesced. It ends with a block barrier.
     ///
     /// # Safety
     ///
@@ -242,6 +245,7 @@ impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
             InterpolationSorter::<W, ITEMS>::load_thread_items(tile.start, count, |positions| {
                 row.load(tile, positions)
             });
+        // Each element starts as the bucket of one of this thread's items.
         let mut placements = [0; ITEMS];
         if InterpolationSorter::<W, ITEMS>::thread_has_items(count) {
             placements = self.find_buckets(&thread_items, levels);

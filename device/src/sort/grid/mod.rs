@@ -1,6 +1,6 @@
 //! Sorts the selected items of a segment with a group of blocks, using a sample sort (Frazer and McKellar,
-//! 1970). The group consists of the blocks that answer a [`RollCall`]. If there are many segments, each group
-//! is a single block.
+//! 1970). The group consists of the blocks that answer a [`RollCall`] in time, which shows that they are
+//! running and can wait for each other. If there are many segments, each group is a single block.
 //!
 //! 1. *Distribute.* The items and their ordered keys are moved into buckets in the segment's row of the
 //!    workspace. The bucket boundaries, or *splitters*, come from a sorted sample, so the buckets have
@@ -14,8 +14,8 @@
 //! one postponed bucket. The workspace row has two halves, and each distribution moves a part to the other
 //! half.
 //!
-//! The kernel has a second form for calls in which each block gets few items. That form gives each thread
-//! fewer items, so that more threads take part.
+//! The kernel is compiled a second time for calls in which each block gets few items. That version gives each
+//! thread fewer items, so that more threads take part.
 
 mod distribute;
 mod row;
@@ -45,6 +45,7 @@ const CYCLES_PER_ITEM: f32 = 4.0;
 /// * The launch must provide dynamic shared memory for a [`GridSortLayout`], and for an
 ///   [`InterpolationSortLayout`] with the capacity that the call's launch parameters state.
 /// * `params` must describe live device memory, and every row of the workspace must have two halves.
+/// * If a segment has more than one block, the regions at `params.exchange` must be zero.
 /// * A selection kernel must have run on the same memory, with
 ///   [`SortParams::selection_params`](cluster_topk_abi::params::SortParams::selection_params).
 #[inline(always)]
@@ -66,7 +67,8 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const THREADS: u32, const BUCKETS:
     );
     let ordered_key_bytes = <K::Ordered as Scalar>::BYTES;
     let layout = GridSortLayout::new(GridPolicy { threads: THREADS, buckets: BUCKETS }, ordered_key_bytes);
-    // The blocks of a group communicate through an *exchange* area in global memory, one per segment.
+    // The blocks of a group communicate through an *exchange region* in global memory, one per segment. It
+    // consists of 4-byte words.
     let exchange_bytes = const { 4 * GridWorkspace::exchange_words(BUCKETS) as u64 };
     let exchange_address =
         params.exchange.wrapping_add(u64::from(segment_index).wrapping_mul(exchange_bytes));
@@ -111,6 +113,7 @@ unsafe fn sort_block_portion<K: Key, const ITEMS: usize>(
     bucket_ends: Shared<u32>,
 ) {
     let items_per_block = part.count.div_ceil(group.size().max(1));
+    // Divide the items equally among the blocks, and then move each boundary back to the start of its bucket.
     let (mut run_start, _) = bucket_range_at(bucket_ends, group.rank() * items_per_block);
     let (portion_end, _) = bucket_range_at(bucket_ends, (group.rank() + 1) * items_per_block);
     while run_start < portion_end {

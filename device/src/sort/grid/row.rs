@@ -68,6 +68,7 @@ impl<'p, K: Key> GridSortRow<'p, K> {
     /// The row must have two halves of `half_capacity` records each, and only this block's group may use it.
     #[inline(always)]
     pub(super) unsafe fn new(selected: SortInput<'p, K>, half_capacity: u32) -> Self {
+        // An empty part marks the empty stack.
         Self { selected, half_capacity, postponed: GridSortPart::all_selected(0).in_other_half() }
     }
 

@@ -2,8 +2,9 @@
 //!
 //! Each block samples different keys, and publishes the best sampled key of each of its warps, which is that
 //! warp's *delegate*. Every block then derives the bound from the delegates of all blocks. This costs a
-//! barrier of the group, but the bound is tighter than the bound from [one block's sample](super::sample), so
-//! fewer candidates pass it.
+//! barrier of the group, but fewer candidates pass this bound than the bound from
+//! [one block's sample](super::sample). The grid kernel calls `GroupSample::new`, `publish_delegates` and,
+//! after the barrier, `find_bound`.
 //!
 //! As in one block's sample, the segment is divided into equal *parts*, and each part contributes one *run*
 //! of adjacent 16-byte vectors.
@@ -101,7 +102,7 @@ impl GroupSample {
         let best_lanes = warp::ballot(warp::FULL_MASK, lane_best == warp_best && is_sampled);
         // If several lanes hold the best key, take the lane with the preferred index. Otherwise a bound that
         // equals many keys would admit far too many of them. In a warp that has sampled nothing, `best_lanes`
-        // is 0, and lane 0 writes the record.
+        // is 0. The `| 1` and the `% WARP_SIZE` then make lane 0 write the record.
         let writer_lane = if preference.is_reversed() {
             (best_lanes | 1).ilog2()
         } else {
@@ -136,6 +137,7 @@ impl GroupSample {
         W: OrderedKey,
     {
         begin_stage!("bound");
+        // `copy_to` also returns the smallest and the largest key that this thread has copied.
         let (thread_min, thread_max) = records.copy_to(buffer, self.delegate_count, THREADS);
         let delegates = CandidateSource::<_, THREADS> { items: buffer, count: self.delegate_count };
         // SAFETY: no barrier is needed, because each thread reads only the delegates that it has copied.

@@ -1,9 +1,10 @@
 //! Estimates a bound that is slightly worse than the k-th key from a small sample of the keys, so that the
 //! filter can drop most other keys.
 //!
-//! A sample that contains a fraction f of the keys holds about k·f of the k best. The bound is the sampled
-//! key of a slightly higher rank, which [`sample_rank`] computes. In about one segment in a million, fewer
-//! than k keys pass this bound. The caller detects that case, because it counts the keys that pass.
+//! A sample that contains a fraction f of the keys holds about k·f of the k best. The bound is therefore the
+//! sampled key whose rank, counted from the best key, is somewhat more than k·f. [`sample_rank`] computes
+//! that rank. In about one segment in a million, fewer than k keys pass this bound. The caller detects that
+//! case, because it counts the keys that pass.
 //!
 //! The sample is stratified, so that neither sorted nor periodic input distorts the estimate. The segment is
 //! divided into many equal *parts*, and each part contributes one *run* of up to 32 adjacent keys, which
@@ -81,7 +82,9 @@ impl SampleLayout {
         let part = sample_index.wrapping_shr(log2_run);
         // `part_start` and `run` are positions in the segment, in units of one run.
         let part_start = (u64::from(part) * u64::from(segment_runs)).wrapping_shr(log2_parts) as u32;
-        // Choose a pseudorandom run within the part. Any multiplicative hash would do.
+        // Choose a pseudorandom run within the part. The constant is 2^32 divided by the golden ratio, but
+        // any multiplicative hash would do. The product shifted by 32 scales `random` to the length of a
+        // part.
         let random = part.wrapping_add(1).wrapping_mul(0x9e37_79b9);
         let run = part_start
             + ((u64::from(random) * u64::from(segment_runs.wrapping_shr(log2_parts))) >> 32) as u32;
@@ -156,15 +159,15 @@ impl<K: Key> ItemSource<K::Ordered> for ThreadKeySample<K> {
 /// longer to load, but is not distorted when the best keys are stored next to each other. `while_loading` is
 /// called once the sample's loads have been issued, and not at all if nothing is loaded.
 ///
-/// If only a few sampled keys are to pass the bound, each thread contributes just its best key, as a
-/// delegate, because a thread rarely holds two such keys. If the best keys are adjacent, however, a thread
-/// can hold several, and the bound is then looser. Delegates are therefore used only if `capacity` allows for
-/// the extra candidates.
+/// If only a few sampled keys are to pass the bound, a thread rarely holds two of them. Each thread then
+/// contributes just its best key, which is called its *delegate*. If the best keys are adjacent, however, a
+/// thread can hold several, and more keys then pass the bound. Delegates are therefore used only if
+/// `capacity` allows for the extra candidates.
 ///
 /// # Safety
 ///
-/// All threads of the block must call this function together, and nothing else may use the shared memory of
-/// `block` during the call.
+/// All threads of the block must call this function together, with the same arguments. Nothing else may use
+/// the shared memory of `block` during the call.
 #[inline(always)]
 pub unsafe fn estimate_bound<K: Key, const THREADS: u32, const BUCKETS: u32>(
     block: &mut BlockGroup<THREADS, BUCKETS>,
@@ -208,7 +211,8 @@ pub unsafe fn estimate_bound<K: Key, const THREADS: u32, const BUCKETS: u32>(
     }
     // The number of candidates in the worst case, if delegates are used. Each sampled vector then represents
     // `len >> layout.log2_count` keys of the segment, all of which pass the bound if the keys are sorted. The
-    // first factor counts the bound's rank, the slack of its search, and the vectors of one more run.
+    // first factor is the number of sampled vectors that may pass: `rank`, a quarter more for the slack that
+    // `bound_from_sample` allows, and the vectors of one more run.
     let max_candidates = u64::from(rank + rank / 4 + const { 1 << ThreadKeySample::<K>::LOG2_RUN_VECTORS })
         * u64::from(len.wrapping_shr(layout.log2_count));
     let uses_delegates =
@@ -229,7 +233,8 @@ pub unsafe fn estimate_bound<K: Key, const THREADS: u32, const BUCKETS: u32>(
     let range_end = best_of_lanes::<_, THREADS>(best_item.0, rank);
     let range_end =
         if rank <= THREADS { range_end.min(K::ONES.zero_extended()) } else { K::ONES.zero_extended() };
-    // SAFETY: all threads of the block are here, and the sample has more than `rank` keys.
+    // SAFETY: all threads of the block are here, and the sample has more than `rank` items. With delegates it
+    // has `THREADS` items, and `rank` is at most a quarter of that.
     unsafe { bound_from_sample(block, &sample, best_item.0, range_end, rank, preference) }
 }
 
@@ -237,9 +242,9 @@ pub unsafe fn estimate_bound<K: Key, const THREADS: u32, const BUCKETS: u32>(
 /// key `best` over this thread's set. The sets are as large as possible, such that there are at least `rank`
 /// of them.
 ///
-/// If `rank` is at most `THREADS`, at least `rank` sampled keys are therefore as good as the worst result in
-/// the block, so the histogram of the sample can end at that result. Larger sets give a better result, which
-/// means narrower buckets and fewer atomic operations.
+/// Each set has a sampled key that equals its minimum. So if `rank` is at most `THREADS`, at least `rank`
+/// sampled keys are as good as the worst of the sets' minima, and the histogram of the sample can end there.
+/// Larger sets have better minima, which means narrower buckets and fewer atomic operations.
 ///
 /// # Safety
 ///

@@ -48,8 +48,8 @@ impl<W: OrderedKey, const ITEMS: usize, const THREADS: u32> StagedKeys<W, ITEMS,
     pub(crate) fn new(keys: &[W; ITEMS], bound: W, staging_area: Shared<W>, rows: u32, thread: u32) -> Self {
         let column = staging_area.slice(thread, staging_area.len().wrapping_sub(thread));
         let check_interval = Self::keys_between_checks(rows);
-        // The write position is clamped only after every `check_interval` keys. `last_start` is the last
-        // position from which that many keys still fit in the column.
+        // To save instructions, the write position is clamped to the column only after every `check_interval`
+        // keys. `last_start` is the last position from which that many keys still fit in the column.
         let last_start = rows.saturating_sub(check_interval) * THREADS;
         let last_start = column.slice(last_start, column.len().wrapping_sub(last_start));
         let (mut items, mut cursor) = (ItemSet::EMPTY, column);
@@ -136,7 +136,8 @@ impl<W: OrderedKey> CandidateBuffer<W> {
     }
 
     /// A thread that appends only the indices of its candidates, without their keys, adds this value to the
-    /// count. The count modulo this value is the real number of candidates.
+    /// count. The count then exceeds the capacity, and the count modulo this value is the real number of
+    /// candidates.
     const MISSING_KEYS_FLAG: u32 = 1 << 20;
 
     /// Appends a thread's staged keys to the buffer. Item `i` of thread `t` gets the index `THREADS × i + t`.
@@ -189,7 +190,8 @@ impl<W: OrderedKey> CandidateBuffer<W> {
     ///
     /// # Safety
     ///
-    /// All threads of the block must call this function together, with the same `count`.
+    /// All threads of the block must call this function together, with the same `count`, after a barrier that
+    /// follows the last [`add`](Self::add).
     #[inline(always)]
     pub(crate) unsafe fn reload_missing_keys<const THREADS: u32>(
         self,

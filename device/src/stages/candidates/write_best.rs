@@ -37,8 +37,9 @@ impl<W: OrderedKey> CandidateBuffer<W> {
     /// # Safety
     ///
     /// All lanes of one warp must call this function together, after a barrier that follows the last
-    /// [`add`](Self::add). `k` must be at most [`MAX_WARP_K`], and `count` must be in `k..=capacity`. No
-    /// candidate's ordered key may exceed `bound`.
+    /// [`add`](Self::add). All lanes must pass the same arguments. `k` must be from 1 to [`MAX_WARP_K`].
+    /// `count` must be in `k..=capacity`, and at most [`MAX_CANDIDATES`]. No candidate's ordered key may
+    /// exceed `bound`.
     #[inline(always)]
     pub(crate) unsafe fn write_best<K: Key<Ordered = W>>(
         self,
@@ -54,8 +55,8 @@ impl<W: OrderedKey> CandidateBuffer<W> {
         // `final_offsets` is set once each lane knows where its candidates go. `remaining_count` is the
         // number of candidates that are still to be ranked or sorted.
         let (mut final_offsets, mut remaining_count) = (None, count);
-        // For sorted output of at most 32 candidates, skip this step and rank them all below, which takes no
-        // longer than dropping some of them first.
+        // First reduce the candidates to the k best. Sorted output of at most 32 candidates skips this step,
+        // because ranking all of them below takes no longer than dropping some of them first.
         if !is_sorted || count > WARP_SIZE {
             if self.capacity <= MAX_FEW_CANDIDATES || count <= MAX_FEW_CANDIDATES {
                 // SAFETY: the enclosing branches are uniform across the warp.
@@ -72,6 +73,8 @@ impl<W: OrderedKey> CandidateBuffer<W> {
             }
             remaining_count = k;
         }
+        // With at most one candidate per lane, each lane *ranks* its candidate: it counts the candidates that
+        // precede it in the output, which gives its offset.
         if final_offsets.is_none() && remaining_count <= WARP_SIZE {
             let slot = thread::lane();
             let offset = if slot < remaining_count {
@@ -96,6 +99,7 @@ impl<W: OrderedKey> CandidateBuffer<W> {
         }
         if is_sorted {
             if k <= 2 * WARP_SIZE {
+                // Two items per lane suffice.
                 self.sort::<2>(k);
             } else {
                 self.sort::<SORTED_PER_LANE>(k);
@@ -252,8 +256,9 @@ unsafe fn offsets_with_tie_break<W: OrderedKey, const N: usize>(
     let min = min.warp_min();
     let max = max.warp_max();
     // SAFETY: all lanes are here, and more than `k` values are at most `max`. The better candidates may be
-    // below `min`, but that is harmless: at most `k` values are at most `min`, so the threshold need not be
-    // lower than `min`.
+    // below `min`. That is harmless, because at most `k` values are at most `min`, so the threshold need not
+    // be lower than `min`. The last argument, a slack of 0, asks for a threshold that exactly `k` values
+    // pass.
     let threshold = unsafe { bisect_for_bound(&values, min, max, k, 0) };
     offsets_where(&values, |_, value| value <= threshold).0
 }

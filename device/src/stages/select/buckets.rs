@@ -61,6 +61,8 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
                     continue;
                 }
                 // The boundary bucket is the first of these four buckets that ends at or after the k-th item.
+                // `max_ranked_count` is the size of the largest of the four buckets whose candidates must be
+                // ranked.
                 let mut max_ranked_count = a;
                 let mut advance_boundary = |count: u32| {
                     if boundary.end < k {
@@ -96,15 +98,15 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         self.histogram.load(bucket)
     }
 
-    /// Returns the start of `bucket` in the list, under the same conditions as
-    /// [`bucket_end`](Self::bucket_end).
+    /// Returns the start of `bucket` in the list. The candidates must already have been moved to the list,
+    /// and `bucket` must not come after the bucket of the k-th item.
     #[inline(always)]
     pub(super) fn bucket_start(&self, bucket: u32) -> u32 {
         if bucket > 0 { self.bucket_end(bucket - 1) } else { 0 }
     }
 
-    /// Returns the range `(start, end)` of ranks that the list's candidates with the key `ordered` have in
-    /// sorted order. Items with this key fall into the buckets `first_bucket..=last_bucket`.
+    /// Returns the ranks `start..end` that the candidates with the key `ordered` would have if the list were
+    /// sorted. Items with this key fall into the buckets `first_bucket..=last_bucket`.
     #[inline(always)]
     pub(super) fn equal_range(
         &self,

@@ -32,7 +32,8 @@ use crate::source::ItemSource;
 use cluster_topk_abi::params::Flags;
 use cluster_topk_abi::policy::SelectMemory;
 
-/// The maximum number of candidates in a bucket that are ranked by comparing them with each other.
+/// The size of the largest bucket whose candidates can be ranked by comparing them with each other. If a
+/// larger bucket needs ranking, the attempt fails.
 const MAX_RANKED_BY_COUNTING: u32 = SelectMemory::MAX_RANKED_CANDIDATES;
 
 /// The result of [`BucketSelect::write_best`].
@@ -82,6 +83,7 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
     /// items.
     #[inline(always)]
     pub unsafe fn carve(memory: SelectMemory, max_selected: u32) -> Self {
+        // The list also holds the unselected candidates of the k-th item's bucket.
         let capacity = max_selected + MAX_RANKED_BY_COUNTING;
         let histogram = Shared::carve(memory.histogram, BUCKETS);
         // The list has 8 bytes per item. For 64-bit keys, a separate array of indices follows.
@@ -176,7 +178,8 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
     where
         S: ItemSource<W>,
     {
-        // With these flags, `try_write` only copies the limits into its outcome, so any valid limits will do.
+        // With only `Flags::SORTED`, `try_write` merely copies the limits into its outcome, so any valid
+        // limits will do.
         let limits = CandidateLimits { min_key: W::BEST, max_key: W::WORST, max_preference: u32::MAX };
         // `|| None` chooses the general way of writing items. The addresses of the faster `key_index_row`
         // would make the block kernels spill more registers.
@@ -192,7 +195,8 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
     /// # Safety
     ///
     /// The conditions of [`write_best`](Self::write_best) apply. In addition, the histogram must have been
-    /// cleared, and a barrier must have followed.
+    /// cleared, and a barrier must have followed. All threads must pass the same `flags` and `bucket_map`,
+    /// and the map must assign every candidate to a bucket below `BUCKETS`.
     #[inline(always)]
     unsafe fn try_write<K, S>(
         &self,
@@ -237,9 +241,9 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
             segment.write_item(output_row, (offset, index, self.list.ordered(slot)), key_order);
         };
         // The slots are assigned to the threads in reverse order. The last threads then rank the boundary
-        // bucket, and they are the ones with the least work in the final loop. `opaque` is not needed for
-        // correctness. It remains because removing it changes the machine code with which the benchmarks were
-        // measured.
+        // bucket, because they have the least work in the final loop, which writes the unranked slots.
+        // `opaque` is not needed for correctness. It remains because removing it changes the machine code
+        // with which the benchmarks were measured.
         for slot in
             strided(first_ranked_slot + (THREADS - 1 - opaque(thread::index())), boundary.end, THREADS)
         {

@@ -19,7 +19,8 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
     /// # Safety
     ///
     /// The conditions of [`write_best`](Self::write_best) apply. In addition, the first attempt must have
-    /// just given up because a bucket was too full.
+    /// just given up because a bucket was too full. All threads must pass the same `min_key` and `max_key`,
+    /// and every candidate's key must be in that range, because the buckets cover only that range.
     #[inline(always)]
     pub unsafe fn write_with_separate_ties<K: Key<Ordered = W>, S>(
         &self,

@@ -11,8 +11,8 @@ use crate::select::block::pass::BUCKETS;
 
 /// A bound on the k-th key of a tile, derived from the tile's delegates.
 pub(in crate::select) struct BlockBound<W> {
-    /// An interval that holds the k-th key. It starts at the best key of the segment, unless
-    /// `delegate_count` is `u32::MAX`.
+    /// An interval that holds the k-th key. Its `max` is the bound, and a key *passes* if it is at most
+    /// `max`. The interval starts at the best key of the segment, unless `delegate_count` is `u32::MAX`.
     pub(in crate::select) interval: KeyInterval<W>,
     /// An upper limit on the number of delegates in the interval. It is `u32::MAX` if the delegates give no
     /// useful bound, or if many of them equal the k-th key.
@@ -53,9 +53,11 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         while delegate_interval.min < delegate_interval.max {
             let shift = delegate_interval.bucket_shift(BUCKETS);
             pass.clear();
-            // Branchless counting requires that no delegate is better than the interval. That holds only in
-            // the first pass, so branchless counting is used only if the caller asks for a single pass.
+            // Branchless counting requires that no delegate is better than the interval, which is true only
+            // in the first pass. It is therefore used only if the caller asks for a single pass.
             let counts_branchless = Self::DISCARD_BUCKETS > 0 && slack == u32::MAX;
+            // Clear the extra buckets after the histogram too, which count the delegates past the last
+            // bucket.
             if counts_branchless && thread::index() < Self::DISCARD_BUCKETS {
                 pass.histogram.store(BUCKETS + thread::index(), 0);
             }
@@ -74,6 +76,7 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
             let k_in_bucket = delegate_interval.k.wrapping_sub(bucket.count_before);
             let (is_first_pass, previous_max) = (delegate_count == u32::MAX, delegate_interval.max);
             delegate_interval = delegate_interval.narrow_to_bucket(bucket.index, shift, k_in_bucket);
+            // The delegates that pass the new bound: all that are better than the bucket, and all in it.
             delegate_count = k.wrapping_sub(k_in_bucket).wrapping_add(bucket.count);
             if is_first_pass && delegate_interval.max == previous_max {
                 // The k-th delegate is in the last bucket, so at least half of the delegates are in that
@@ -124,10 +127,10 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
     /// Returns the minimum and the maximum key for the histogram of the delegates. If there are at least `2k`
     /// delegates, at least `k` of them are in this range.
     ///
-    /// A narrower range has narrower buckets, and so gives a tighter bound. For small `k`, the range
-    /// therefore considers only the best delegate of each thread, and ends at the worst of these. For larger
-    /// `k` it considers two per thread: the best of the even groups and the best of the odd groups. For the
-    /// largest `k` it considers all delegates.
+    /// A narrower range has narrower buckets, and so gives a tighter bound. The range therefore ends at the
+    /// worst delegate of a subset. For small `k`, the subset has the best delegate of each thread. For larger
+    /// `k`, it has two per thread: the best of its even groups and the best of its odd groups. For the
+    /// largest `k`, it has all delegates.
     ///
     /// # Safety
     ///

@@ -29,8 +29,9 @@ use cluster_topk_abi::policy::{BlockMemory, SelectMemory};
 /// One thread's portion of a segment that a block holds in registers. The thread's keys are numbered as its
 /// *items*: item `i` of thread `t` is key `THREADS × i + t` of the segment.
 ///
-/// Each thread divides its `ITEMS` keys into `GROUPS` groups, whose best keys are its delegates.
-/// `HAS_WHOLE_SM` says whether the block has all the shared memory of an SM to itself.
+/// Each thread divides its `ITEMS` keys into `GROUPS` groups: item `i` belongs to group `i % GROUPS`. The
+/// best key of a group is its *delegate*. `HAS_WHOLE_SM` says whether the block has all the shared memory of
+/// an SM to itself.
 pub(in crate::select) struct BlockTile<
     W,
     const ITEMS: usize,
@@ -114,8 +115,8 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
     /// Returns the largest k for which a single warp selects from the candidates. `block_can_select` says
     /// whether the whole block could select from them instead, which is faster for large k.
     pub(in crate::select) const fn max_k_for_warp(block_can_select: bool) -> u32 {
-        // With 64 keys per thread, 8,192 segments of 16,384 keys take 203 µs if one warp selects 128 items,
-        // but only 170 µs if the whole block selects 130.
+        // Measured on 8,192 segments of 16,384 keys, with 64 keys per thread: k = 128 takes 203 µs if one
+        // warp selects, but k = 130 takes only 170 µs if the whole block selects.
         if ITEMS >= 64 && block_can_select { 64 } else { MAX_WARP_K }
     }
 
@@ -137,7 +138,8 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         let has_space = memory.candidate_pass_memory().list + memory.list_bytes(BUCKETS / 2)
             <= memory.bytes(0)
             && BoundaryBucket::<W>::BYTES <= memory.list_bytes(0);
-        // The histogram has `BUCKETS * 4` bytes. A candidate takes 8 bytes, or 10 with a 64-bit key.
+        // The candidates must fit in the `BUCKETS * 4` bytes of the histogram. A candidate takes 8 bytes, or
+        // 10 with a 64-bit key, in which case the capacity is rounded down to a multiple of the warp size.
         match W::BYTES {
             4 if ITEMS >= 32 && has_space => BUCKETS * 4 / 8,
             8 if ITEMS >= 64 && has_space => BUCKETS * 4 / 10 / WARP_SIZE * WARP_SIZE,
@@ -151,6 +153,8 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
     pub(in crate::select) fn candidate_buffer(selects_by_warp: bool) -> CandidateBuffer<W> {
         let memory = const { Self::memory_layout() };
         let capacity = if selects_by_warp { Self::MAX_WARP_CANDIDATES } else { Self::MAX_BLOCK_CANDIDATES };
+        // The buffer has an array of 8 bytes per candidate. For 64-bit keys, an array of 2-byte indices
+        // follows.
         const { assert!(MAX_CANDIDATES * 8 + MAX_CANDIDATES * 2 <= BUCKETS * 4) };
         // SAFETY: the launch provides the histogram's memory, which is large enough for either capacity, and
         // the word for the count.

@@ -95,8 +95,9 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
     ///
     /// # Safety
     ///
-    /// All threads of the block must call this function together, each with its own ties, after the barrier
-    /// that ends the search. The block must have at least `k` ties in total.
+    /// All threads of the block must call this function together, with the same `k` and `flags`, and each
+    /// with its own ties. They must call it after the barrier that ends the search. The block must have at
+    /// least `k` ties in total.
     #[inline(always)]
     unsafe fn choose_ties(tied: ItemSet, k: u32, flags: Flags) -> ItemSet {
         if TiePreference::matters(flags) {
@@ -106,11 +107,12 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         }
     }
 
-    /// Returns only the first few of this thread's ties, provided that every warp then still has an equal
-    /// portion of the `k` ties that are needed. Otherwise returns all of the thread's ties.
+    /// Limits the number of ties that this thread keeps to slightly more than `k / THREADS`. If some warp
+    /// would then have less than its equal portion of the `k` ties that are needed, all threads keep all of
+    /// their ties instead.
     ///
-    /// This balances the scatter. Without it, the first threads would store all of their ties one after
-    /// another while the other threads wait.
+    /// The limit balances the work of [`scatter`](Self::scatter). Without the limit, the first threads would
+    /// store all of their ties one after another while the other threads wait.
     ///
     /// # Safety
     ///
@@ -165,6 +167,8 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         block::sync();
         // SAFETY: the barrier above completes the histogram.
         let bucket = unsafe { find_bucket::<THREADS, BUCKETS>(histogram, scratch, k) };
+        // This run holds the `k`-th tie, which is the last one to be selected. Reversing the order twice
+        // restores it, so `in_preferred_order` also converts a bucket back to its run.
         let run = in_preferred_order(bucket.index);
         let (item, owner_warp) =
             (run / const { warps_per_block(THREADS) }, run % const { warps_per_block(THREADS) });
@@ -181,7 +185,8 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         }
         block::sync();
         let last_tie_index = histogram.load(0);
-        // Item `i` of this thread has the index `THREADS × i + thread::index()`.
+        // Item `i` of this thread has the index `THREADS × i + thread::index()`. `items_before(end)` is the
+        // set of this thread's items whose index is below `end`.
         let items_before =
             |end: u32| ItemSet::first_n::<ITEMS>(end.saturating_sub(thread::index()).div_ceil(THREADS));
         if prefers_larger {

@@ -1,4 +1,5 @@
-//! The step of the block algorithm that finds the k-th key of a tile with radix passes.
+//! The step of the block algorithm that finds the k-th key of a [`BlockTile`] with radix passes. It runs
+//! after `find_bound`, whose bound gives the interval of the first pass.
 
 use super::{BlockBound, BlockTile};
 use crate::arch::{begin_stage, block};
@@ -15,8 +16,9 @@ pub(super) struct BlockSearchResult<W, const ITEMS: usize, const THREADS: u32> {
     /// Whether all keys in the interval are selected. If not, the interval is a single value, and only
     /// `interval.k` of the keys with that value are selected.
     pub(super) selects_whole_interval: bool,
-    /// This thread's [staged keys](StagedKeys), if the search read them from shared memory instead of reading
-    /// the tile. They include all of the thread's keys that are in the interval or better.
+    /// This thread's [staged keys](StagedKeys), which are copies in shared memory of its keys that pass the
+    /// bound. They include all of the thread's keys that are in the interval or better. The field is `None`
+    /// if the search did not read the staged keys.
     pub(super) staged: Option<StagedKeys<W, ITEMS, THREADS>>,
 }
 
@@ -41,13 +43,15 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         let pass = Self::radix_pass();
         let (mut interval, mut selects_whole_interval, mut all_staged_keys_fit, mut keys_in_interval) =
             (bound.interval, false, false, self.len);
-        // Without ties, about k delegates pass the bound, and k is at most half of all delegates. If more
-        // than five eighths pass, there are probably many ties. A count of `u32::MAX` means "unknown".
+        // A delegate is the best key of a small group of keys. Without ties, about k delegates pass the
+        // bound, and k is at most half of all delegates. If more than five eighths of all delegates pass,
+        // there are probably many ties. The range excludes the count `u32::MAX`, which means "unknown".
         let mut keys_may_be_equal =
             (const { GROUPS as u32 * THREADS / 8 * 5 }..u32::MAX).contains(&bound.delegate_count);
         while !selects_whole_interval && interval.min < interval.max {
             // If all keys in the interval are equal, comparing their minimum with their maximum detects this
-            // faster than further passes would. With `HAS_WHOLE_SM`, `find_bound` tests for ties instead.
+            // faster than further passes would. A block that has a whole SM to itself skips the comparison,
+            // and relies on the tests for ties in `find_bound`.
             if keys_may_be_equal && !HAS_WHOLE_SM {
                 // SAFETY: the loop and the branch are uniform across the block, and barriers have followed
                 // the last use of the min/max scratch memory.

@@ -19,8 +19,8 @@ use cluster_topk_abi::policy::GridMemory;
 #[derive(Clone, Copy)]
 struct WorstKey<W> {
     ordered: W,
-    /// The smallest index of the items with this key. Keys that tie can differ in their sign, so the CPU and
-    /// the GPU both report the key at this index as the k-th key.
+    /// The smallest index of the items with this key. Keys that tie can differ in their sign, as −0.0 and
+    /// +0.0 do. So that the CPU and the GPU agree, both report the key at this index as the k-th key.
     min_index: u32,
     /// The number of items with this key.
     count: u32,
@@ -98,8 +98,10 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
             )
         };
         // The team provides block-wide reductions. `false` means that it is a block rather than a warp.
-        // SAFETY: all threads of the block use the team together. Its scratch memory ends before the
-        // candidates, in a region that holds no data between the steps.
+        // SAFETY: all threads of the block use the team together. The assertion above checks that the team's
+        // scratch memory ends before the candidates, in a region that holds no data between the steps.
+        // `group.sync()` also uses a word of that region, but block barriers separate this use from the
+        // team's operations.
         let team = unsafe { OutputTeam::<THREADS, false>::new() };
         let mut worst = thread_worst.reduce_over_block(&team);
         if group.size() > 1 {

@@ -3,8 +3,8 @@
 //!
 //! 1. *Sample.* Every block estimates a bound on the k-th item from the same sample of the keys. If there are
 //!    many blocks, they take a larger sample together.
-//! 2. *Filter.* All keys are read once. Each block keeps the keys of its part that pass the bound, which are
-//!    its candidates.
+//! 2. *Filter.* All keys are read once. Each block keeps the keys of its portion that pass the bound, which
+//!    are its candidates.
 //! 3. *Gather.* If the candidates of all blocks fit in one block's buffer, the last block to reach the
 //!    barrier takes them all and continues alone. Otherwise each block continues with its own candidates.
 //! 4. *Select.* A block that continues alone tries to select, sort and write the items with a single
@@ -18,12 +18,13 @@
 //! candidates (see the module `partition`). A partition is also the fallback if fewer than k keys pass the
 //! bound, or if a block has more candidates than its buffer can hold.
 //!
-//! The group consists of the blocks that answer a [`RollCall`], so it may be smaller than the launch planned.
-//! A short segment is handled by one block alone.
+//! Blocks can wait for each other only if they run at the same time. The *group* that works on a segment
+//! therefore consists of the blocks that answer a [`RollCall`] in time, and may be smaller than the launch
+//! planned. A short segment is handled by one block alone.
 //!
 //! A second kernel, compiled with `HAS_OPTIONS`, can also compare magnitudes and write the k-th key. It is
 //! separate because much of a call's time goes into fetching instructions that run only once. In a combined
-//! kernel, plain calls would pay even for the code that they skip.
+//! kernel, calls without options would pay even for the code that they skip.
 
 mod kth;
 mod partition;
@@ -70,8 +71,9 @@ const CYCLES_PER_BYTE: f32 = 1.0 / 16.0;
 pub unsafe fn run<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>(
     params: &KernelParams,
 ) {
-    // The blocks divide the work of padding the output row by their position in the launch, and not by their
-    // rank in the roll call, because blocks that miss the roll call write their portion too.
+    // `launched_member` is this block's position in the launch, before the roll call assigns the ranks. The
+    // work of padding the output row is divided by that position, because blocks that miss the roll call
+    // write their portion of the padding too.
     let launched_member = GatherMember::for_grid(params.launch.members);
     let segment = segment_or_return!(launched_member, params, /* fills_padding */ true);
     // For a short segment, one block finishes sooner than several blocks could pass a barrier.
@@ -192,6 +194,7 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool
         let params = self.params;
         let (key_order, preference) =
             (KeyOrder::from_params(params), TiePreference::from_flags(params.flags, segment.len()));
+        // This stays `None` if the launch skips the filter, or if the bound fails. A partition then follows.
         let mut filter_result = None;
         if params.launch.always_partitions == 0 {
             let keys = self.block_keys(segment, &self.grid);
@@ -211,9 +214,9 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool
             None => self.partition(segment, k),
         };
         let (memory, list_capacity) = self.memory_layout();
-        // The kernel with options cannot select with a single histogram. That shortcut rebuilds each key from
-        // its ordered key, which loses the sign of a magnitude, and it does not report which item is the
-        // k-th.
+        // A block that continues alone first tries to select with a single histogram. The kernel with options
+        // cannot use this shortcut, for two reasons. The shortcut rebuilds each key from its ordered key,
+        // which has lost the sign if magnitudes are compared. It also does not report which item is the k-th.
         if !HAS_OPTIONS && gathered.group.size() == 1 && k <= list_capacity {
             // SAFETY: the launch provides this memory, laid out for `list_capacity` items.
             let select =

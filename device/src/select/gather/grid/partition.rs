@@ -1,4 +1,5 @@
-//! Selects more items than the candidate buffers can hold, usually with two reads of the keys.
+//! The *partition* step of the grid kernel, which selects more items than the candidate buffers can hold,
+//! usually with two reads of the keys. The kernel uses it for large k, and when the sampled bound has failed.
 //!
 //! 1. *Guess* a *band*, which is a range of keys around the k-th key, from a small sample.
 //! 2. *Count* all keys in a histogram over the band. The bucket that contains the k-th item becomes the new
@@ -66,9 +67,9 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
     /// Partitions the segment around its `k`-th item, and returns this block's candidates, which fit in its
     /// buffer.
     ///
-    /// The items that are better than the final band are written directly to the output row. But if one
-    /// block's shared memory can hold all selected items, as it can when this kernel sorts them, the better
-    /// items become candidates too.
+    /// The items that are better than the final band are written directly to the output row. The exception is
+    /// a `k` for which one block's shared memory can hold all selected items, which is always the case if
+    /// this kernel sorts them. The better items then become candidates too.
     ///
     /// # Safety
     ///
@@ -91,6 +92,7 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
             } else {
                 block_band_count
             };
+            // Reserve output offsets for this block's better items. Only the last pass's reservation is used.
             let first_offset = self.grid.reserve(block_better_count);
             pass_count += 1;
             if !self.is_true_in_any_block(block_candidate_count > self.params.launch.candidate_capacity)
@@ -122,6 +124,7 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
             may_have_better: better_are_candidates,
         };
         let has_written_ties = band.tied_key.is_some() && !better_are_candidates;
+        // The band's values are preferences plus 1, so subtracting 1 gives the band's first preference.
         let written_tie_limit =
             if has_written_ties { band.values.min.low_u32().saturating_sub(1) } else { 0 };
         GatheredCandidates { group: self.grid, candidates, search, written_count, written_tie_limit }
@@ -141,7 +144,8 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
         let (len, thread_index) = (segment.len(), thread::index());
         let mut guess = KeyInterval { min: K::Ordered::BEST, max: K::Ordered::BEST, k };
         if self.grid.rank() == 0 {
-            // A pseudorandom position in this thread's part of the segment, as a fraction of 2^32.
+            // Thread `t` samples a pseudorandom key from the `t`-th of `THREADS` equal slices of the segment.
+            // `position` is the key's relative position in the whole segment, in units of 2^−32.
             let position = ((u64::from(thread_index) << 32 | u64::from(hash_u32(thread_index)))
                 / u64::from(THREADS)) as u32;
             let index = ((u64::from(position) * u64::from(len)) >> 32) as u32;
@@ -151,8 +155,8 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
             let (min_key, max_key) =
                 block_extremes::<_, THREADS>(self.grid.block.extremes_scratch(), ordered, ordered);
             let expected_rank = (k as f32 / len as f32 * THREADS as f32) as u32;
-            // The margin is four standard deviations of a rank in the sample. It is computed for the median,
-            // whose rank varies the most.
+            // The margin is four standard deviations of the k-th key's rank in the sample. The standard
+            // deviation is largest for the median, where it is `√THREADS / 2`.
             let margin = const { 2 * THREADS.isqrt() };
             // The two iterations find the sampled keys of rank `expected_rank - margin` and
             // `expected_rank + margin`. Each shifts its result into `guess`, so that the first becomes
@@ -206,6 +210,8 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
     ) {
         let (key_order, preference) =
             (KeyOrder::from_params(self.params), TiePreference::from_flags(segment.flags(), segment.len()));
+        // Each warp loads a range of `WARP_SIZE × KEYS_PER_TILE` adjacent keys at a time, and consecutive
+        // ranges go to different blocks. `first_tile` is the number of this warp's first range.
         let first_tile = thread::warp_index() * self.grid.size() + self.grid.rank();
         let step = self.grid.size() * const { THREADS * KEYS_PER_TILE as u32 };
         for start in strided(first_tile * const { WARP_SIZE * KEYS_PER_TILE as u32 }, segment.len(), step) {
@@ -291,6 +297,7 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
         // key. Even then, the band's minimum must not exceed its maximum.
         let worst_key = K::ONES.zero_extended();
         let band_for_keys = |min, max| KeyBand { tied_key: None, values: KeyInterval { min, max, k } };
+        // If the k-th item is outside the band, the new band is all better keys, or all worse keys.
         *band = match bucket.index {
             0 => band_for_keys(K::Ordered::BEST, first_key.wrapping_sub(one)),
             index if index == BUCKETS - 1 => {
@@ -360,6 +367,8 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
                     warp::shuffle(warp::FULL_MASK, warp_offset, 0).min(segment.selected_count());
                 segment.write_tile(offsets.map(|offset| warp_offset + offset), first_index, keys);
             }
+            // Flag the values in `min_kept..=band.values.max`, which become candidates. For a smaller value
+            // the subtraction wraps around, so one comparison tests both ends.
             let mut kept_mask = 0u32;
             for (i, &value) in values.iter().enumerate() {
                 kept_mask |=

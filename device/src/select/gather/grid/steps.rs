@@ -59,7 +59,8 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
     ) -> SampleEstimate<K::Ordered> {
         let (buffer, capacity) = self.candidate_buffer();
         let Some(group_sample) = GroupSample::new(keys, k, len, self.grid.size(), capacity) else {
-            // The last two arguments say: sample runs of adjacent keys, and do nothing while they load.
+            // The last two arguments are `samples_runs`, which asks for runs of adjacent keys, and
+            // `while_loading`, which has nothing to do here.
             return estimate_bound(&mut self.grid.block, keys, k, len, preference, capacity, true, || ());
         };
         // Each block publishes the best sampled key of each of its warps as a delegate.
@@ -72,8 +73,9 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
         group_sample.find_bound(&mut self.grid.block, delegates, buffer, preference)
     }
 
-    /// Returns the group's current buffer in global memory. The group has two such buffers, and switches
-    /// between them at every barrier.
+    /// Returns the buffer in global memory through which the blocks of the group currently send items to each
+    /// other. The group has two such buffers, and switches between them at every barrier. They are separate
+    /// from the group's exchange region, which holds its counters and histograms.
     #[inline(always)]
     pub(super) fn exchange_buffer(&self, group: &GridGroup<THREADS, BUCKETS>) -> GlobalRecords<K::Ordered> {
         // The layout depends on the number of blocks that were launched, not on how many have answered the
@@ -221,7 +223,8 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
                 buffer.set(offset, ordered, index);
             }
         };
-        // This is the scan's scratch memory, with an address that is not computed in advance.
+        // `rematerialized_scratch` is the block's scratch memory for the scatter's prefix sum. It hides the
+        // address from the compiler, which would otherwise compute it early and keep it in a register.
         let scratch = group.block.rematerialized_scratch();
         // SAFETY: all threads of the group are here, and nothing else is using the scratch memory.
         unsafe { scatter::<_, _, _, THREADS>(&mut group, &candidates, scratch, cutoff, preference, store) };
