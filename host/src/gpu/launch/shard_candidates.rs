@@ -61,7 +61,6 @@ impl Gpu {
     ///
     /// # Safety
     ///
-    /// * The engine's context must be current.
     /// * If `mode` is [`LaunchMode::Captured`], the conditions of [`Self::capture`] apply.
     /// * The addresses in `shard_samples` must point to aligned, live arrays on this device, with the lengths
     ///   that [`ShardSamples`] documents. Nothing else may use them until the copy has completed.
@@ -73,6 +72,8 @@ impl Gpu {
         shard_samples: Option<ShardSamples>,
         mode: LaunchMode,
     ) -> Result<(), Error> {
+        // The communicator, which runs just before this, may have switched to another context.
+        self.make_current()?;
         let function = self.load_function(kernel_name(K::TYPE.width()))?;
         let mut device_call = DeviceCall::from_call(&call, Contract::WEAKEST);
         let shape = DeviceShape::from_call(&device_call)?;
