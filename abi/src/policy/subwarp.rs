@@ -25,11 +25,6 @@ impl SubwarpPolicy {
     /// Subwarps should therefore win once one warp per segment would need more than one wave, and an SM holds
     /// at most 64 warps. The crossover has not been measured.
     pub const MIN_SEGMENTS_PER_SM: u32 = 64;
-
-    /// The smallest `k` for which subwarps are expected to be faster on segments of more than 128 keys. A
-    /// subwarp takes the same time for every `k`, so a whole warp is faster for smaller `k`. The planner does
-    /// not use this constant.
-    pub const MIN_K_FOR_LONG_SEGMENTS: u64 = 6;
 }
 
 static_assertions::const_assert_eq!(SubwarpPolicy::SEGMENT_BYTES % 32, 16);
