@@ -1,5 +1,8 @@
-//! A call as plain data. [`request`](crate::request) and [`env`](crate::env) lower their generic types to the
-//! types in this module, which are then passed to an engine.
+//! A call as plain data, which is what an engine receives.
+//!
+//! The public API carries the kinds of arguments and outputs in type parameters, so that the compiler can
+//! check them. [`request`](crate::request) and [`env`](crate::env) *lower* those types: they convert them to
+//! the enums and optional fields of [`Call`] and [`EnvSpec`], which an engine inspects at run time.
 
 mod fill;
 
@@ -17,6 +20,8 @@ use cluster_topk_abi::params::{RouterConfig, RouterShape};
 use cluster_topk_abi::selector::BackendOverride;
 
 /// The buffers, arguments and options of a selection. They have not been validated yet.
+///
+/// The inputs are borrowed for `'i`, and the outputs for `'o`.
 pub(crate) struct Call<'i, 'o, K: Key, M: Memory> {
     pub(crate) keys: M::View<'i, K>,
     pub(crate) layout: SegmentLayout<'i, M>,
@@ -82,8 +87,8 @@ impl<'i, K: Key, M: Memory> Call<'i, '_, K, M> {
 
     /// Returns `contract` without its output order if the call writes no items.
     ///
-    /// Such a call still needs the determinism and the tie-break, because they can decide whether a k-th key
-    /// is −0.0 or +0.0.
+    /// The determinism and the tie-break are kept even then, because they can decide whether a k-th key is
+    /// −0.0 or +0.0.
     pub(crate) fn effective_contract(&self, contract: Contract) -> Contract {
         let ordering = if self.writes_items() { contract.ordering } else { OutputOrdering::Unsorted };
         Contract { ordering, ..contract }
@@ -171,7 +176,7 @@ pub(crate) struct KthOut<'o, K: Key, M: Memory> {
 impl<K: Key, M: Memory> KthOut<'_, K, M> {
     pub(crate) const NONE: Self = Self { keys: None, better_counts: None, tie_counts: None };
 
-    /// Returns whether the call has none of these outputs.
+    /// Returns whether the call asks for neither the k-th keys nor their counts.
     pub(crate) const fn is_none(&self) -> bool {
         self.keys.is_none() && self.better_counts.is_none() && self.tie_counts.is_none()
     }
@@ -188,6 +193,7 @@ pub(crate) struct EligibilityOptions<'i, M: Memory> {
     pub(crate) nan_order: NanOrder,
     /// Whether keys that equal −∞ are treated as masked.
     pub(crate) skips_negative_infinity: bool,
+    /// Whether keys are compared by absolute value.
     pub(crate) by_magnitude: bool,
 }
 
@@ -214,8 +220,8 @@ impl<M: Memory> EligibilityOptions<'_, M> {
 
     /// Returns the bit pattern of −∞ if the call skips that key, and otherwise `None`.
     pub(crate) const fn skipped_key_bits(&self, key_type: KeyType) -> Option<u64> {
-        // The number of NaNs of one sign equals the mask of the mantissa, and is 0 for integers. In −∞, all
-        // bits outside the mantissa are set.
+        // Each nonzero mantissa gives one NaN per sign, so the number of NaNs of one sign is also the bit
+        // mask of the mantissa. It is 0 for integers. In −∞, all bits outside the mantissa are set.
         match key_type.nans_of_a_sign() {
             mantissa_mask @ 1.. if self.skips_negative_infinity => {
                 Some(key_type.width().mask() & !mantissa_mask)
@@ -264,8 +270,9 @@ pub(crate) struct PageMapping<'i, M: Memory> {
 /// How the key buffer is divided into segments.
 #[derive(Clone, Copy)]
 pub(crate) enum SegmentLayout<'a, M: Memory> {
-    /// `count` rows that start `pitch` elements apart. The pitch defaults to the upper bound of `size`. With
-    /// `starts`, key `j` of row `i` is element `i * pitch + (starts[i] + j) * element_stride`.
+    /// `count` rows that start `pitch` elements apart. `size` gives their lengths, as `size_rule` describes,
+    /// and its upper bound is the default pitch. With `starts`, key `j` of row `i` is element
+    /// `i * pitch + (starts[i] + j) * call.element_stride`.
     Rows {
         count: i128,
         size: LoweredArg<'a, M>,
@@ -274,7 +281,8 @@ pub(crate) enum SegmentLayout<'a, M: Memory> {
         size_rule: SizeRule,
     },
     /// The segments run along the middle axis of a row-major array of shape `[outer, length, inner]`.
-    /// Adjacent elements of the array are `element_stride` apart in the buffer. `max_length` is the declared
+    /// Adjacent elements of the array are `element_stride` apart in the buffer, so the stride between the
+    /// keys of a segment, [`Call::element_stride`], is `inner` times as large. `max_length` is the declared
     /// upper bound of `length`.
     Axis { outer: i128, length: i128, inner: i128, element_stride: usize, max_length: i128 },
     /// Segment `i` consists of the keys `offsets[i]..offsets[i + 1]`.
@@ -296,8 +304,8 @@ impl<M: Memory> SegmentLayout<'_, M> {
                 size: LoweredArg { source: ArgSource::Deferred(view) | ArgSource::Sequence(view), hi, .. },
                 ..
             } => {
-                // A narrow integer type without declared bounds gets its maximum as the bound, so that value
-                // declares nothing.
+                // Lengths of a narrow type such as `u8` may have no declared bounds. `hi` is then the maximum
+                // of the type, which says nothing about the segments.
                 if hi == view.type_max().into() {
                     DeclaredLengths::Unknown
                 } else {
@@ -346,8 +354,8 @@ pub(crate) struct SizeRule {
     /// The number of adjacent rows that share one size. The size applies to the last of these rows, and each
     /// earlier row is one key shorter than the next.
     pub(crate) next_n: usize,
-    /// For rows with starts, the limit on start plus length, in keys. `None` means the number of keys that
-    /// fit in the pitch.
+    /// For rows with starts, the largest allowed sum of a row's start and its length, in keys. `None` means
+    /// the number of keys that fit in the pitch.
     pub(crate) span: Option<usize>,
 }
 
@@ -370,7 +378,9 @@ pub(crate) struct RouteCall<'i, 'o, M: Memory> {
     pub(crate) scores: M::View<'i, u8>,
     pub(crate) score_type: KeyType,
     pub(crate) bias: Option<M::View<'i, f32>>,
+    /// The output for the indices of the selected experts.
     pub(crate) experts: M::ViewMut<'o, u32>,
+    /// The output for the weights of the selected experts.
     pub(crate) weights: M::ViewMut<'o, f32>,
     pub(crate) config: RouterConfig,
     /// A buffer whose first element is the number of real tokens. All later tokens are padding.

@@ -1,5 +1,6 @@
 //! Code shared by *composite jobs*: jobs in device memory that run one or more selections and a few auxiliary
-//! kernels, all with one workspace.
+//! kernels, all with one workspace. Sampling, for example, can select the top `k` logits, and then sample
+//! from them in a second kernel.
 
 use crate::call::{Call, EnvSpec};
 use crate::env::Engine;
@@ -16,9 +17,11 @@ pub(crate) struct JobPlan<'i, K: Key> {
     /// The selection that the job's public [`Plan`] describes.
     pub(crate) first_selection: Call<'i, 'static, K, DeviceMemory>,
     pub(crate) later_selections: Vec<Call<'i, 'static, K, DeviceMemory>>,
+    /// The kernels that run before or after the selections. Unused entries are `None`.
     pub(crate) auxiliary_kernels: [Option<KernelName>; 3],
     /// The final launch, if the job computes log-probabilities.
     pub(crate) log_softmax: Option<WholeRowLaunch>,
+    /// The size of the whole job's workspace.
     pub(crate) workspace_bytes: usize,
 }
 

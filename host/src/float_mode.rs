@@ -7,9 +7,9 @@
 //! The macros in [`job`](crate::job) therefore wrap a job's public methods in [`in_default_float_mode`], and
 //! the CPU engine wraps all work that it gives to other threads.
 //!
-//! A plain [`Request`](crate::Request) leaves the calling thread's mode alone, because a selection compares
-//! keys as integers. It may also be the first to start torch's worker threads, which must inherit the mode
-//! that the user has set.
+//! The methods of [`Request`](crate::Request) leave the calling thread's mode alone, for two reasons. A
+//! selection compares keys as integers, so the mode does not matter to it. And a request may be the first
+//! call that starts torch's worker threads, which must inherit the mode that the user has set.
 #![allow(unsafe_code, reason = "only assembly can access the control register")]
 
 use core::hint::black_box;

@@ -1,5 +1,7 @@
 //! The [`Job`] trait, and the macros that implement it.
 //!
+//! A *job* is any operation that can be planned and run, such as a selection, sampling or routing.
+//!
 //! A new job uses `impl_host_job!` for host memory, and `impl_device_job!` or `impl_composite_job!` for
 //! device memory. These macros generate its public methods, and run each of them in the
 //! [default floating-point mode](crate::float_mode).
@@ -91,7 +93,8 @@ mod sealed {
 /// Implements [`Job`] by forwarding `plan`, `workspace` and `run` to the type's inherent methods.
 ///
 /// The arguments are `[generics] Type: workspace lifetime, memory, environment`. They may be followed by the
-/// names of further methods to forward, and by methods written out in braces.
+/// names of further methods to forward (`workspace_bytes`, `prepare` or `capture`), and by methods written
+/// out in braces. The macro's last three rules each generate one of the further methods.
 ///
 /// This macro does not set the floating-point mode. Use it directly only for a job whose inherent methods are
 /// generic over the memory, and therefore written by hand.
@@ -182,8 +185,10 @@ pub(crate) use impl_host_job;
 ///
 /// The type must have the private methods `plan_on`, `prepare_on` and, with a workspace,
 /// `workspace_bytes_on`, which take the engine and the contract. It must also have an unsafe `enqueue`, which
-/// takes the launch mode as well, and requires only that a captured launch meets the conditions of
-/// [`Request::capture`]. All of them are called in the default floating-point mode.
+/// takes the launch mode as well. All these methods are called in the default floating-point mode.
+///
+/// The generated `run` is safe, so `enqueue` must have no safety conditions for an eager launch. For a
+/// captured launch, it may only require the conditions of [`Request::capture`].
 #[cfg(feature = "gpu")]
 macro_rules! impl_device_job {
     (

@@ -43,7 +43,8 @@ pub trait Key: sealed::Sealed + bytemuck::Pod + Send + Sync + core::fmt::Debug {
     /// assert_eq!(f32::INFINITY.key_cmp(f32::NAN), Less);
     /// ```
     fn key_cmp(self, other: Self) -> core::cmp::Ordering {
-        // Adding this offset wraps the negative NaNs around, so that all NaNs are larger than all numbers.
+        // The negative NaNs have the smallest ordered bits. Adding this offset, modulo the key width, wraps
+        // them around to the top, so that all NaNs are larger than all numbers.
         let nan_offset = NanOrder::Largest.shift(Self::TYPE, Direction::Largest);
         let rank =
             |key: Self| key.to_ordered_bits().to_u64().wrapping_add(nan_offset) & Self::TYPE.width().mask();
@@ -105,6 +106,7 @@ pub trait RankBits: KeyBits + bytemuck::Pod + core::ops::BitXor<Output = Self> {
     fn to_sign_magnitude(self) -> Self;
 }
 
+/// Implements [`RankBits`] for pairs of a rank type and its [`Packed`](RankBits::Packed) type.
 macro_rules! impl_rank_bits {
     ($($bits:ty, $packed:ty;)*) => {$(
         impl RankBits for $bits {
@@ -131,10 +133,15 @@ macro_rules! impl_rank_bits {
             }
             #[inline(always)]
             fn to_offset_binary(self) -> Self {
+                // A negative float, read as a signed integer, is `magnitude - midpoint`, so its absolute
+                // value is already `midpoint - magnitude`. For a positive float, the XOR sets the top bit,
+                // which adds the midpoint.
                 self.cast_signed().unsigned_abs() ^ (!self & 1 << (Self::BITS - 1))
             }
             #[inline(always)]
             fn to_sign_magnitude(self) -> Self {
+                // Below the midpoint, `self` is `midpoint - magnitude`. Negating it wraps around to
+                // `midpoint + magnitude`, which is the magnitude with the sign bit set.
                 self.checked_sub(1 << (Self::BITS - 1)).unwrap_or(self.wrapping_neg())
             }
         }

@@ -31,8 +31,8 @@ impl Logit for bf16 {
 pub(crate) fn convert_logits_to_f32(bytes: &[u8], logit_type: KeyType, out: &mut [f32]) {
     match logit_type {
         KeyType::F16 => bytemuck::cast_slice::<_, f16>(bytes).convert_to_f32_slice(out),
-        // This loop is inlined, so it is compiled with the caller's SIMD features. The `half` crate's
-        // conversion of a slice is not.
+        // Unlike the `half` crate's conversion of a slice, this loop is inlined, and so is compiled with the
+        // caller's SIMD features.
         KeyType::BF16 => {
             let (bytes_per_logit, is_bf16) = (2, true);
             for (logit, &bits) in out.iter_mut().zip(bytemuck::cast_slice::<_, u16>(bytes)) {
@@ -55,6 +55,7 @@ pub(crate) fn find_max_logit(logits: &[f32]) -> f32 {
     for chunk in chunks {
         lane_maxima.iter_mut().zip(chunk).for_each(|(best, logit)| *best = larger(*best, logit));
     }
+    // Fold the upper half of the lanes onto the lower half, until lane 0 holds the maximum of all 16.
     for distance in [8, 4, 2, 1] {
         (0..distance)
             .for_each(|lane| lane_maxima[lane] = larger(lane_maxima[lane], &lane_maxima[lane + distance]));

@@ -119,6 +119,8 @@ pub trait Output<'a> {
     fn into_view_mut(self) -> <Self::Memory as Memory>::ViewMut<'a, Self::Elem>;
 }
 
+/// Implements [`Input`] and [`Output`] for references to each buffer type. The brackets before a type hold
+/// any generic parameters that it needs besides `T`.
 macro_rules! host_buffers {
     ($([$($generics:tt)*] $buffer:ty;)*) => {$(
         impl<'a, T: Copy + 'a, $($generics)*> Input<'a> for &'a $buffer {

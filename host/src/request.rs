@@ -32,6 +32,8 @@ pub use selection::{Selecting, select};
 #[must_use = "a request does nothing until `.run(&env)`"]
 pub struct Request<'i, 'o, K: Key, M: Memory, S, O> {
     pub(crate) call: Call<'i, 'o, K, M>,
+    /// `S` carries the compile-time bound on the segment length. `O` is the marker type of the outputs, such
+    /// as [`Keys`].
     marker: PhantomData<(S, O)>,
 }
 

@@ -170,6 +170,7 @@ impl GroupedRouter {
         self.new_routing(logits, tokens, scoring, experts, weights_out.into_view_mut())
     }
 
+    /// Creates a routing call with the default options.
     fn new_routing<'i, 'o, K: Logit, M: Memory>(
         self,
         scores: impl Input<'i, Elem = K, Memory = M>,
@@ -355,8 +356,9 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
         D: Strictness,
         B: BackendChoice,
     {
-        // The methods of this job are generic over the memory, so no macro generates them and sets the mode.
-        // Only the CPU router computes with floats on the host.
+        // Other jobs get the default floating-point mode from the macros that generate their methods. This
+        // job's methods are generic over the memory, and so are written by hand. Only `run` sets the mode,
+        // because only the CPU router computes with floats on the host.
         in_default_float_mode(|| env.engine.route(self.into_call()?))
     }
 

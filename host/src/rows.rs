@@ -40,6 +40,7 @@ pub(crate) fn checked_dimensions<K: Key, M: Memory>(
 /// The input of a job whose output rows have the same length as its input rows.
 #[derive(Clone, Copy)]
 pub(crate) enum InputRows<'i, K: Key, M: Memory> {
+    /// The input has a buffer of its own.
     OutOfPlace(Segments<'i, K, M, WholeBuffer>),
     /// The input is in the output buffer, and has the shape `[rows, length]`.
     InPlace([usize; 2]),
@@ -50,6 +51,7 @@ impl<K: Key, M: Memory> InputRows<'_, K, M> {
     pub(crate) fn dimensions(self) -> Result<[usize; 2], Error> {
         match self {
             Self::OutOfPlace(rows) => match rows.lower() {
+                // The third member is the element stride.
                 (_keys, _layout, 0) => Err(Error::ZeroStride),
                 _ => checked_dimensions(rows),
             },
@@ -85,6 +87,7 @@ pub(crate) fn check_mask_size<M: Memory>(
     let Some(mask @ Mask { words, rows, row_map, .. }) = mask else { return Ok(()) };
     mask.check_is_packed()?;
     mask.check_declared_lengths(declared_lengths)?;
+    // Unless the length is exact, all segments could be empty, so no minimum width can be required here.
     let length = if let DeclaredLengths::Exactly(length) = declared_lengths { length } else { 0 };
     checked_mask_width((words.len(), rows), segment_count as u64, length as u64)?;
     row_map.map_or(Ok(()), |map| check_buffer_len(BufferName::MaskRowMap, segment_count as u128, map.len()))

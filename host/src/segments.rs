@@ -404,7 +404,7 @@ impl<'a, K: Key, M: Memory, S> Segments<'a, K, M, S> {
     /// Returns the key buffer, its layout, and the distance in elements between adjacent keys of a segment.
     pub(crate) fn lower(self) -> (M::View<'a, K>, SegmentLayout<'a, M>, usize) {
         let Self { keys, layout, element_stride, .. } = self;
-        let plain_rows = |count: usize, length: usize, pitch, max_length: Option<i128>| {
+        let equal_length_rows = |count: usize, length: usize, pitch, max_length: Option<i128>| {
             let hi = max_length.unwrap_or(LIMIT.into());
             let size = LoweredArg { source: ArgSource::Immediate(length as i128), lo: 0, hi };
             SegmentLayout::Rows {
@@ -417,12 +417,13 @@ impl<'a, K: Key, M: Memory, S> Segments<'a, K, M, S> {
         };
         match layout {
             DeclaredLayout::Lowered(layout) => (keys, layout, element_stride),
-            // The last axis consists of ordinary rows.
+            // If `inner` is 1, the axis is the last one, so its segments are ordinary rows.
             DeclaredLayout::Axis { shape: [outer, length, 1], max_length } => {
                 let pitch = length.saturating_mul(element_stride);
-                (keys, plain_rows(outer, length, Some(pitch), max_length), element_stride)
+                (keys, equal_length_rows(outer, length, Some(pitch), max_length), element_stride)
             }
             DeclaredLayout::Axis { shape: [outer, length, inner], max_length } => {
+                // Adjacent keys of a segment are `inner` array elements apart.
                 let key_stride = element_stride.saturating_mul(inner.max(1));
                 let [outer, length, inner] = [outer, length, inner].map(|size| size as i128);
                 let max_length = max_length.unwrap_or(LIMIT.into());
@@ -431,7 +432,7 @@ impl<'a, K: Key, M: Memory, S> Segments<'a, K, M, S> {
             DeclaredLayout::Single { max_length } => {
                 // Avoid a division by zero. Validation rejects a stride of 0 later.
                 let length = M::view_len::<K>(&keys).div_ceil(element_stride.max(1));
-                (keys, plain_rows(1, length, None, max_length), element_stride)
+                (keys, equal_length_rows(1, length, None, max_length), element_stride)
             }
         }
     }

@@ -1,12 +1,14 @@
-//! The plain form to which every kind of integer argument is lowered, and a view of integers of any type.
+//! [`LoweredArg`], to which every kind of integer argument is converted (*lowered*) for the engines, and
+//! [`IntView`], a view of integers of any type.
 
 use super::{Argument, KArg, LIMIT, OffsetArg, SizeArg, sealed};
 use crate::memory::{HostMemory, Memory};
 
-/// An integer argument whose form, integer type and bounds are run-time data instead of type parameters.
+/// An integer argument whose form, integer type and bounds are run-time data instead of type parameters. The
+/// *form* says whether it is an immediate, one deferred value or a deferred sequence.
 ///
-/// It implements [`Argument`] itself, so that the tests and the Python package can compile a request once,
-/// instead of once for each form.
+/// This type implements [`Argument`] itself, so that the tests and the Python package can compile a request
+/// once, instead of once for each form.
 #[derive(Clone, Copy, Debug)]
 pub struct LoweredArg<'a, M: Memory> {
     pub(crate) source: ArgSource<'a, M>,
@@ -59,7 +61,7 @@ pub(crate) enum ArgSource<'a, M: Memory> {
 }
 
 impl<M: Memory> ArgSource<'_, M> {
-    /// Lowers the declared upper `bound` to the maximum of the buffer's integer type, if that is smaller.
+    /// Returns the declared upper `bound`, or the maximum of the buffer's integer type if that is smaller.
     ///
     /// [`Argument::STATIC_MAX`] is clamped in the same way. Without this step, a request that has passed the
     /// compile-time check could be planned for longer segments than were checked.

@@ -13,7 +13,7 @@ use cluster_topk_abi::key_order::{KeyBits, KeyKind};
 pub(crate) enum FillMode<K> {
     /// The unused part of each output row is left unchanged.
     None,
-    /// Rows are padded with the worst key, and with an index or a value that has all bits set.
+    /// Rows are padded with the worst key, and with an index or a payload that has all bits set.
     Default,
     /// Rows are padded with values that the user has chosen.
     With(Fill<K>),
@@ -46,8 +46,10 @@ impl<K: Copy> Fill<K> {
 }
 
 impl<K: Key, M: Memory> Call<'_, '_, K, M> {
-    /// Returns the padding values, or `None` if the call does not pad. The default fill is also dropped if no
-    /// row can need it. This method may be called before validation.
+    /// Returns the padding values, or `None` if the call does not pad.
+    ///
+    /// With [`FillMode::Default`], the result is also `None` if the arguments show that no row will need
+    /// padding. This method may be called before validation.
     #[inline]
     pub(crate) fn effective_fill(&self) -> Option<Fill<K>> {
         match self.fill_mode {
@@ -72,6 +74,7 @@ impl<K: Key, M: Memory> Call<'_, '_, K, M> {
             && self.eligibility.skipped_key_bits(K::TYPE).is_none()
     }
 
+    /// Returns `k` if it is an immediate, and otherwise its declared upper bound.
     const fn max_k(&self) -> i128 {
         if let ArgSource::Immediate(k) = self.k.source { k } else { self.k.hi }
     }
@@ -99,8 +102,8 @@ impl<K: Key, M: Memory> Call<'_, '_, K, M> {
             KeyKind::Unsigned => [0, all_bits],
             KeyKind::Signed => [sign_bit, sign_bit - 1],
             KeyKind::Float => {
-                // The number of NaNs of one sign equals the mask of the mantissa. Clearing it gives −∞ and
-                // +∞.
+                // `all_bits` is a negative NaN and `sign_bit - 1` a positive NaN, so clearing their mantissas
+                // gives −∞ and +∞. The number of NaNs of one sign is also the bit mask of the mantissa.
                 let mantissa_mask = K::TYPE.nans_of_a_sign();
                 [all_bits, sign_bit - 1].map(|bits| bits & !mantissa_mask)
             }

@@ -73,8 +73,8 @@ const NO_BACKEND_MESSAGE: &str = "no backend serves this request on one of the t
 // `FORCED_BASELINE_MESSAGE` quotes this limit.
 const _: () = assert!(BASELINE_MAX_SEGMENT_SIZE == 16_384);
 
-/// Returns the compile error to report if any of the `architectures` does not support the request, or `None`
-/// if all of them do.
+/// Returns the compile error to report if `backend` cannot handle segments of `static_max_segment_size` keys
+/// on one of the `architectures`, or `None` if it can on all of them.
 pub(crate) const fn rejection(
     architectures: &[ComputeCapability],
     static_max_segment_size: i64,

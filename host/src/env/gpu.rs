@@ -105,8 +105,8 @@ impl BestAvailable {
         let planned = gpu.plan_host_call(call, shape, spec).map_err(|error| error.to_string())?;
         match gpu.load_kernels(&planned) {
             Err(error) if error.is_jit_error() => Err(error.to_string()),
-            // Any other error is no reason to use the CPU. `run` and `prepare` load the kernels again, and
-            // report it then.
+            // Stay on the GPU even if loading has failed for another reason. `run` and `prepare` load the
+            // kernels again, and handle that error then.
             _ => Ok((gpu, planned)),
         }
     }

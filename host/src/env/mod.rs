@@ -91,6 +91,8 @@ pub struct Env<E = BestAvailable, R = (), A = DefaultTargets, S = Strict, B = Ba
     pub(crate) engine: E,
     pub(crate) contract: Contract,
     pub(crate) backend: BackendOverride,
+    /// The requirement tokens `R`, the target architectures `A`, the strictness `S` and the backend choice
+    /// `B`.
     types: PhantomData<(R, A, S, B)>,
 }
 

@@ -27,8 +27,8 @@ impl BestAvailable {
 
 impl Sealed for BestAvailable {}
 impl Engine<HostMemory> for BestAvailable {
-    // Another crate in the build may enable the feature `gpu`. The compile-time checks must be the same with
-    // and without it.
+    // This is `true` although no GPU is used, so that the compile-time checks do not depend on the feature
+    // `gpu`. Otherwise, another crate that enables the feature could stop a program from compiling.
     const USES_GPU: bool = true;
 
     #[allow(private_interfaces, reason = "only this crate uses this method of a sealed trait")]

@@ -23,8 +23,10 @@ impl DeviceIdTable {
     pub(crate) const ABSENT: Self = Self { address: 0, pitch: 0 };
 }
 
-/// Returns the kernel that builds an [`IdMask`]. It reads no keys, but the `join_lists` module of each key
-/// width has a copy, so that a merge loads no further module for it.
+/// Returns the kernel that builds an [`IdMask`].
+///
+/// The kernel reads no keys. It depends on `K` only because the `join_lists` module of each key width has a
+/// copy of it, so that a merge does not have to load a second module.
 pub(crate) const fn id_mask_kernel<K: Key>() -> KernelName {
     kernel_for!(K::TYPE.width(), "join_lists", "_mark")
 }
@@ -62,6 +64,7 @@ impl IdMask<RawBuffer<u32>> {
     /// * The current kernel of `launch` is [`id_mask_kernel`], and [`KernelLaunch::finish_binding`] has
     ///   succeeded.
     /// * `ids` and `input_mask` are bound to `launch`, and cover the rows for which this mask was allocated.
+    /// * The words of this mask were allocated from the workspace that `finish_binding` has checked.
     /// * If the launch is captured, the conditions of [`Request::capture`](crate::Request::capture) apply.
     pub(crate) unsafe fn enqueue_build(
         &self,
@@ -80,7 +83,8 @@ impl IdMask<RawBuffer<u32>> {
             reserved: 0,
         };
         // SAFETY: the caller guarantees that the launch is ready and that the inputs cover these rows. The
-        // mask was allocated with one word for every 32 columns.
+        // output is in the checked workspace, and was allocated with one word for every 32 columns of each
+        // row.
         unsafe { launch.launch_per_item([self.rows, self.length.div_ceil(32)], make_params) }
     }
 }

@@ -1,7 +1,8 @@
 //! Ids that the caller assigns to the columns of its rows, for sampling and for merging.
 //!
-//! The id −1 marks an empty column. A selection knows nothing about ids, so it is given an [`IdMask`] that
-//! excludes the empty columns.
+//! A *column* is the position of a key within its row, and its id is what the job reports in place of that
+//! position, such as a token id. The id −1 marks an empty column, which holds no candidate. A selection knows
+//! nothing about ids, so it is given an [`IdMask`] that excludes the empty columns.
 
 #[cfg(feature = "gpu")]
 mod device;
@@ -56,6 +57,7 @@ impl<M: Memory> IdRows<'_, M> {
         [rows, length]: [usize; 2],
         allocate_words: impl FnOnce(usize) -> W,
     ) -> IdMask<W> {
+        // Rows that share their ids can share one mask row, unless the caller's mask may differ between them.
         let rows = if self.pitch == 0 && !has_caller_mask { 1 } else { rows };
         IdMask { words: allocate_words(rows * length.div_ceil(32)), rows, length }
     }
@@ -87,6 +89,7 @@ impl<'i> IdRows<'i, HostMemory> {
 
 /// These methods require that [`check_buffer_len`](Self::check_buffer_len) has succeeded.
 impl<'i> IdRows<'i, HostMemory> {
+    /// Returns the `length` ids of `row`.
     pub(crate) fn row(self, row: usize, length: usize) -> &'i [i64] {
         if length == 0 { &[] } else { &self.ids[row * self.pitch..][..length] }
     }
@@ -96,12 +99,15 @@ impl<'i> IdRows<'i, HostMemory> {
         (0..if self.pitch == 0 { rows.min(1) } else { rows }).map(move |row| self.row(row, length))
     }
 
+    /// Returns whether any column of any row has the id [`NO_ID`]. `dimensions` is `[rows, length]`.
     pub(crate) fn has_empty_slots(self, dimensions: [usize; 2]) -> bool {
         self.distinct_rows(dimensions).any(|ids| ids.contains(&NO_ID))
     }
 
-    /// Builds the id mask. The row length must not be 0, and the rows of `caller_mask` must have been
-    /// validated.
+    /// Builds the mask of the columns that have an id and that `caller_mask` allows.
+    ///
+    /// `dimensions` is `[rows, length]`, and the length must not be 0. The size and the row map of
+    /// `caller_mask` must have been validated for every row.
     pub(crate) fn build_id_mask(
         self,
         caller_mask: Option<Mask<'_, HostMemory>>,
@@ -113,6 +119,7 @@ impl<'i> IdRows<'i, HostMemory> {
         for (row, words) in words.chunks_mut(length.div_ceil(32)).enumerate() {
             let allowed = caller_mask.and_then(|mask| mask.words_for_segment(row));
             for (i, (word, ids)) in words.iter_mut().zip(self.row(row, length).chunks(32)).enumerate() {
+                // Bit `j` is set if the chunk's column `j` has an id.
                 let id_bits = ids.iter().rev().fold(0, |bits, &id| bits << 1 | u32::from(id != NO_ID));
                 *word = id_bits & allowed.map_or(u32::MAX, |allowed| allowed[i]);
             }

@@ -63,14 +63,14 @@ pub struct GpuPlan {
     /// Whether the keys are copied to the workspace before the selection.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(crate) copies_keys: bool,
-    /// Whether `wanted_workspace` would be used for a copy of the keys.
+    /// Whether `wanted_workspace` would be used to transpose the keys into contiguous rows.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(crate) wants_copy: bool,
     /// The planner's time estimates, or `None` if the planner did not choose this launch.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(crate) estimates: Option<Estimates>,
-    /// The engine's limit on the number of blocks of a grid kernel. It is set whether or not the call uses
-    /// such a kernel, and is `None` if there is no limit.
+    /// The engine's limit on the number of blocks of a grid-wide kernel, whose blocks wait for each other. It
+    /// is set even if the call uses no grid-wide kernel, and is `None` if there is no limit.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(crate) max_cooperative_blocks: Option<u32>,
     /// The number of blocks in the widest cluster of any of the call's launches, or 1 if none uses clusters.
@@ -236,6 +236,7 @@ impl fmt::Display for GpuPlan {
                 _ if self.wants_copy => {
                     "the interleaved rows could be copied, and then read by whole sectors"
                 }
+                // The `draw` kernels are the sampler's, and here work on whole rows without a selection.
                 _ if self.kernel.starts_with("draw") => "the candidates could be selected and sorted",
                 Backend::Baseline if !self.kernel.starts_with("serving") => {
                     "other kernels could select or sort the items"

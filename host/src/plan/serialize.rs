@@ -2,7 +2,7 @@
 //!
 //! Structs are serialized with their field names, and values such as the key type as the text that a printed
 //! plan shows. The names and the order of fields and variants are a stable format. The wording of `why`,
-//! `worker` and `width_reason` is not.
+//! `worker` and `width_reason` may change.
 
 use super::Waves;
 use core::fmt::Display;

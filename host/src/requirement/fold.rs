@@ -1,8 +1,12 @@
 //! Folds a tuple of requirement tokens into one contract, at compile time.
 //!
-//! A contract has three *axes*: determinism, tie-break and output ordering. The fold's state, [`Given`], has
-//! one slot per axis, and each token is inserted into its own slot. The order of the tokens therefore does
-//! not matter, and a second token for the same axis is a compile error.
+//! A *token* is a unit struct such as `Sorted`. It sets one of the three *axes* of a contract: determinism,
+//! tie-break or output ordering. The fold takes three steps:
+//!
+//! 1. It starts with an empty [`Given`], which has one slot per axis.
+//! 2. [`Insert`] puts each token into the slot of its axis. The order of the tokens therefore does not
+//!    matter, and a second token for the same axis is a compile error.
+//! 3. [`Selection`] checks that the filled slots are a legal combination, and converts them to values.
 //!
 //! The legal pairs of determinism and tie-break are listed one by one, instead of in a blanket
 //! implementation. rustc reports the deepest bound that fails, and that must be [`PairsWith`] for its error
@@ -205,6 +209,7 @@ impl Requirements for () {
     const OVERRIDES: ContractOverrides = <Nothing as Selection>::OVERRIDES;
 }
 
+/// Lets each token be passed without a tuple, with the same meaning as `(token,)`.
 macro_rules! impl_requirements_for_tokens {
     ($($token:ident)*) => {$(
         impl tuples::Sealed for token::$token {}

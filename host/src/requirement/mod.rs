@@ -10,6 +10,7 @@ mod fold;
 #[cfg(feature = "serde")]
 pub mod text;
 
+// The run-time enums and `Contract`, as opposed to the token types of this module.
 use cluster_topk_abi::requirement as plain;
 
 pub use fold::{Given, Insert, PairsWith, Requirements, Selection};

@@ -82,7 +82,8 @@ impl<'a, K: Key> Segments<'a, K, HostMemory, usize> {
         let last_axis = outer_shape.len();
         let mut element_stride = 1;
         let mut pitch = length;
-        // The outer axes are merged from the inside out, and must form evenly spaced rows.
+        // The outer axes are merged from the inside out, and must form evenly spaced rows. This is the number
+        // of rows in the axes that have been merged so far.
         let mut merged_rows = 1;
         // Skip the axes of size 1, whose strides are never used and may have any value.
         for axis in (0..shape.len()).rev().filter(|&axis| shape[axis] > 1) {

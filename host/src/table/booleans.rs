@@ -27,10 +27,11 @@ impl BooleanRows {
         self.shape.into_iter().zip(self.strides).map(last_offset).fold(1, u128::saturating_add)
     }
 
-    /// Returns where the rows start, for an array that is not empty.
+    /// Returns the strides from which a kernel computes the byte offset of each row. The array must not be
+    /// empty.
     pub(crate) fn row_starts(self) -> AxisStrides {
         let [outer_stride, inner_stride, _] = self.strides.map(|stride| stride as u64);
-        // No call has more rows than this, so a larger size would give the same offsets.
+        // A call has at most 2^31 − 1 rows, so clamping the size does not change the offset of any row.
         let inner_size = self.shape[1].min(i32::MAX as usize) as u32;
         AxisStrides { outer_stride, inner_stride, inner_size, reserved: 0 }
     }

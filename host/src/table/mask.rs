@@ -47,10 +47,12 @@ pub(crate) struct MaskLengthRange {
     pub(crate) max_len: usize,
 }
 
-/// What the arguments of a call declare about its segment lengths.
+/// What the arguments of a call declare about its segment lengths, in keys.
 #[derive(Clone, Copy)]
 pub(crate) enum DeclaredLengths {
+    /// All segments have this length.
     Exactly(usize),
+    /// The lengths are in a buffer, and have this upper bound.
     AtMost(usize),
     Unknown,
 }
@@ -81,15 +83,17 @@ impl<'a> Mask<'a, HostMemory> {
     }
 
     /// Returns the words from the start of the row of `segment` to the end of the buffer, or `None` if the
-    /// segment is not masked. The row map must have been validated.
+    /// segment is not masked.
+    ///
+    /// The segment's row must exist. Validation ensures that only if the segment has keys and a nonzero `k`.
     #[inline]
     pub(crate) fn words_for_segment(&self, segment: usize) -> Option<&'a [u32]> {
         let row = usize::try_from(table_row_index(&self.row_map, segment)).ok()?;
         Some(&self.words()[row * self.rows.pitch()..])
     }
 
-    /// Checks that the mask row of `segment` was built for at least `segment_len` keys, if its length is
-    /// known.
+    /// Checks that the mask row of `segment` was built for at least `segment_len` keys. Only a mask from
+    /// [`MaskBits`](crate::MaskBits) records its lengths, so any other mask passes.
     pub(crate) fn check_covers_segment(&self, segment: usize, segment_len: usize) -> Result<(), Error> {
         let Some(length_range) = self.length_range else { return Ok(()) };
         // A negative row means that the segment is not masked.
@@ -215,8 +219,9 @@ impl<'a, M: Memory> Mask<'a, M> {
         Self { rows: self.rows.with_row_map(), row_map: Some(T::int_view::<M>(map.into_view())), ..self }
     }
 
-    /// Returns the mask for a derived call, in which segment `i` uses mask row `rows[i]`. A mask that is the
-    /// same for all segments is returned unchanged.
+    /// Returns the mask for a call on a subset of the segments, whose segment `i` uses mask row `rows[i]`.
+    ///
+    /// `rows` replaces any existing row map. A mask that is the same for all segments is returned unchanged.
     pub(crate) fn remap_rows(self, rows: impl Input<'a, Elem = i64, Memory = M>) -> Self {
         if self.rows == TableLayout::Shared && self.row_map.is_none() { self } else { self.row_map(rows) }
     }

@@ -72,8 +72,8 @@ impl TableLayout {
     }
 }
 
-/// Returns the index of the table row that `segment` uses. The index is not checked, so it may be negative or
-/// beyond the last row.
+/// Returns the index of the table row that `segment` uses: its entry in `row_map`, or `segment` itself if
+/// there is no map. The index is not checked, so it may be negative or beyond the last row.
 #[inline]
 pub(crate) fn table_row_index(row_map: &Option<IntView<'_, HostMemory>>, segment: usize) -> i128 {
     row_map.and_then(|map| map.get(segment)).unwrap_or(segment as i128)

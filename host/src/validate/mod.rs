@@ -1,4 +1,7 @@
-//! Validation of the arguments that the host can read, as pure functions of plain numbers.
+//! Validation of the arguments that the host can read.
+//!
+//! This file and `tables` have the checks that the CPU and GPU engines share, as pure functions of plain
+//! numbers. [`HostShape`] uses them to validate a whole call in host memory.
 //!
 //! An engine runs these checks before it writes anything. Sizes are computed with 128 bits, so that no
 //! argument can make them overflow. A function named `checked_…` returns the value that it has validated.
@@ -28,8 +31,9 @@ pub(crate) fn check_bounds(argument: ArgumentName, lo: i128, hi: i128) -> Result
 }
 
 /// Validates `next_n`, the number of adjacent rows that share one size, and returns how many sizes `segments`
-/// rows need. `is_sequence` says whether the sizes are a deferred sequence, which a `next_n` above 1
-/// requires.
+/// rows need.
+///
+/// `is_sequence` says whether the sizes are a deferred sequence. If they are not, `next_n` must be 1.
 #[inline]
 pub(crate) fn required_size_count(segments: u64, next_n: usize, is_sequence: bool) -> Result<u64, Error> {
     let (argument, value) = (ArgumentName::NextN, next_n as i128);
@@ -63,6 +67,7 @@ pub(crate) fn checked_max_length(max_length: Option<i128>) -> Result<u64, Error>
 /// Checks the number of segments for a launch with `cluster_width` thread blocks per segment. Pass a width of
 /// 1 to check only the general limit of 2^31 − 1.
 pub(crate) fn checked_segment_count(count: i128, cluster_width: u32) -> Result<u64, Error> {
+    // A launch can have at most 2^31 − 1 thread blocks.
     let limit = LIMIT as u64 / u64::from(cluster_width.max(1));
     match u64::try_from(count) {
         Err(_) if count.is_negative() => Err(Error::OutOfBounds {
@@ -141,7 +146,8 @@ pub(crate) struct OutputRows {
 /// Checks the output pitch, which defaults to `max_k`, and returns the geometry of the output rows.
 ///
 /// `max_k` and `max_size` are the declared bounds of `k` and of the segment length, so the result does not
-/// depend on values in device memory. `is_filled` says whether short rows are padded up to `k`.
+/// depend on values in device memory. `is_filled` says whether short rows are padded up to `k`. `pitch_name`
+/// is only used in the error.
 pub(crate) fn checked_output_rows(
     segments: u64,
     max_k: u64,
@@ -172,8 +178,8 @@ pub(crate) fn resolve_axis(
     checked_segment_size(None, length, 0, max_length)?;
     let outer_stride = length.saturating_mul(inner).saturating_mul(element_stride as i128);
     let outer_stride = u64::try_from(outer_stride).unwrap_or(u64::MAX);
-    // `inner` is at most the number of segments, so it fits. The exception is an empty array, whose strides
-    // are not used.
+    // `inner` is at most the number of segments, so it fits a `u32`. The exception is an array without
+    // segments, whose strides are not used.
     let inner_size = u32::try_from(inner.max(1)).unwrap_or(1);
     Ok((segments, AxisStrides { outer_stride, inner_stride: element_stride as u64, inner_size, reserved: 0 }))
 }

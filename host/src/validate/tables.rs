@@ -7,7 +7,8 @@ use crate::table::{Spacing, TableLayout};
 use core::ops::RangeInclusive;
 
 /// Checks that each row of a mask or page table has at least `min_width` elements, and that its buffer is
-/// long enough for `segments` segments. Returns the number of elements per row.
+/// long enough for `segments` segments. Returns the number of elements per row. `buffer` and `pitch_name` are
+/// only used in errors.
 fn checked_table_width(
     buffer: BufferName,
     pitch_name: ArgumentName,
@@ -81,8 +82,8 @@ impl IndexRange {
         Self { argument: ArgumentName::OutputIndex, range: lo..=hi }
     }
 
-    /// Returns the indices that a row of `pages` entries can translate. The range ends at `i64::MAX` at the
-    /// latest, because the engines compute the sum of an index and its offset as an `i64`.
+    /// Returns the indices that a page table row of `pages` entries can translate. The range is capped at
+    /// `i64::MAX`, because the engines compute the sum of an index and its offset as an `i64`.
     pub(crate) fn for_page_table(pages: u64, page_size: usize) -> Self {
         let last = (i128::from(pages) * page_size as i128 - 1).min(i64::MAX.into());
         Self { argument: ArgumentName::PagedIndex, range: 0..=last }
@@ -105,6 +106,7 @@ impl IndexRange {
             return Ok(());
         }
         self.check_contains(Some(segment), first)?;
+        // Clamp the last index, so that an error names the first index beyond the range.
         self.check_contains(Some(segment), (first + i128::from(count - 1)).min(self.range.end() + 1))
     }
 }

@@ -26,6 +26,7 @@ pub(super) struct HostIndexMap<'a> {
 pub(super) struct HostPageTable<'a> {
     /// The entries, or `None` if the host does not know them, or does not know which row each segment uses.
     pub(super) entries: Option<IntView<'a, HostMemory>>,
+    /// The table row of each segment, or `None` if the call has no row map or the host does not know it.
     pub(super) row_map: Option<IntView<'a, HostMemory>>,
     pub(super) row_count: usize,
     pub(super) pitch: usize,
@@ -35,9 +36,9 @@ pub(super) struct HostPageTable<'a> {
 impl HostPageTable<'_> {
     /// Checks that the page table translates each key of `segment` to an index within `output_range`.
     ///
-    /// The segment has `len` keys and the index offset `offset`. The caller must have checked that its table
-    /// row exists and covers those keys. `may_select` says whether the key with a given index can be
-    /// selected.
+    /// The segment has `len` keys, which must not be 0, and the index offset `offset`. The caller must have
+    /// checked that the segment's table row exists and covers its keys. `may_select` says whether the key
+    /// with a given index can be selected.
     fn check_translated_indices(
         &self,
         segment: usize,
@@ -59,7 +60,8 @@ impl HostPageTable<'_> {
         (0..len).try_for_each(|index| {
             let page = entries.get(entry_position(index)).unwrap_or(0);
             let slot = page * page_size + ((offset + index) % self.page_size) as i128;
-            // A KV cache may mark a freed page with a negative entry. That is valid if its keys are excluded.
+            // A KV cache may mark a freed page with a negative entry. Even an unsigned output allows such an
+            // entry, as long as the page's keys cannot be selected.
             if slot < 0 && !may_select(index) {
                 Ok(())
             } else {
@@ -139,8 +141,8 @@ impl HostShape<'_> {
             return covers_zero_to(output_range, index_bound);
         };
         let (Some(entries), None) = (entries, row_map) else { return false };
-        // Reading all entries is only worthwhile if the longest segment uses about a quarter of a row or
-        // more.
+        // The bound below reads every entry of each segment's table row. That is only worthwhile if the
+        // longest segment uses about a quarter of a table row or more.
         let keys_per_table_row = pitch.saturating_mul(page_size) as u64;
         if keys_per_table_row > 4 * self.max_segment_size + page_size as u64 {
             return false;
@@ -162,8 +164,8 @@ impl HostShape<'_> {
         if self.bounds_prove_indices_valid(index_map) {
             return Ok(());
         }
-        // A call can have billions of segments if they are all empty or all identical, so do not loop over
-        // those.
+        // Segments that are all empty or all identical need no memory of their own, so a call can have
+        // billions of them. Avoid looping over the segments in both cases.
         let reads_page_table =
             page_table.as_ref().is_some_and(|pages| pages.entries.or(pages.row_map).is_some());
         let are_identical =

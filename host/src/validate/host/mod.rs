@@ -1,5 +1,8 @@
 //! [`HostShape`], the validated shape of a call whose buffers are all in host memory. The host can read every
-//! length, offset and `k` of such a call, so it checks each segment, and can then look up where each one is.
+//! length, offset and `k` of such a call, so it checks each segment.
+//!
+//! [`HostShape::resolve`] runs the checks and builds the shape. The CPU engine then uses the methods in this
+//! file to look up where each segment is.
 
 mod indices;
 pub mod partial_checks;
@@ -131,8 +134,9 @@ impl core::fmt::Debug for SegmentValues<'_> {
 
 impl HostShape<'_> {
     /// Returns `layout` with the actual maximum segment length in place of the declared bound, so that a GPU
-    /// launch is planned for the real lengths. The pitch of rows is made explicit, because it defaults to the
-    /// bound.
+    /// launch is planned for the real lengths.
+    ///
+    /// The pitch of rows is made explicit. It defaults to the bound, and so would otherwise change with it.
     pub(crate) fn tighten_bounds<'f, M: Memory>(&self, layout: SegmentLayout<'f, M>) -> SegmentLayout<'f, M> {
         let max_len = i128::from(self.max_segment_size);
         match (layout, self.layout) {
@@ -181,14 +185,16 @@ impl HostShape<'_> {
     }
 
     /// Returns whether the segments form a [`RowGrid`] in which adjacent rows start more than two row lengths
-    /// apart.
+    /// apart. The CPU engine uses this to decide how to prefetch short rows.
     pub(crate) const fn has_scattered_rows(&self) -> bool {
         matches!(self.layout, ResolvedLayout::RowGrid { grid, length } if grid.inner_pitch() > 2 * length)
     }
 
-    /// Returns the start of segment `first`, if the `count` segments from `first` on are identical to the
-    /// call's first `count` segments except for that offset. The caller can then reuse the segments that it
-    /// has looked up.
+    /// Returns the start of segment `first`, if the segments `first..first + count` are the segments
+    /// `0..count` shifted by that many elements.
+    ///
+    /// A caller that has already looked up the segments `0..count` can then reuse them, and only add the
+    /// offset.
     #[inline]
     pub(crate) fn offset_if_layout_repeats(&self, first: usize, count: usize) -> Option<usize> {
         match self.layout {
@@ -198,6 +204,8 @@ impl HostShape<'_> {
                 (count <= rows_left_in_run).then_some(start)
             }
             ResolvedLayout::Axis { axis, .. } if self.is_uniform() => {
+                // Segments are evenly spaced within one outer index, and jump at the next. The pattern
+                // repeats if the range starts an outer index, as segment 0 does, or if it contains no jump.
                 let inner_index = first % axis.inner_size as usize;
                 if inner_index == 0 || inner_index + count <= axis.inner_size as usize {
                     Some(axis.first_key_offset(first as u64) as usize)
@@ -211,8 +219,8 @@ impl HostShape<'_> {
 
     /// Fills `out` with the segments from `first` on, all of which must exist.
     ///
-    /// The result is that of calling [`segment`](Self::segment) for each one. The special cases are faster,
-    /// because they avoid a branch on the integer type, or a division, for every segment.
+    /// This gives the same result as calling [`segment`](Self::segment) for each one. It is faster for common
+    /// layouts, because it does not branch on the integer type or divide for every segment.
     pub(crate) fn look_up_segments(&self, first: usize, out: &mut [HostSegment]) {
         if let ResolvedLayout::Rows { pitch, size: SegmentValues::PerSegment(sizes) } = self.layout {
             let Ok(()) = sizes.try_for_each::<!>(first..first + out.len(), |i, size| {

@@ -39,8 +39,8 @@ impl<'a> MaybeKnownIntegers<'a> {
         Self(Some(T::int_view::<HostMemory>(values)))
     }
 
-    /// Checks that all values are within `lo..=hi`, if they are known. The error always shows 0 as the lower
-    /// limit.
+    /// Checks that all values are within `lo..=hi`, if they are known. The error shows 0 as the lower limit,
+    /// even if `lo` is negative.
     fn check_all_in_range(self, argument: ArgumentName, [lo, hi]: [i128; 2]) -> Result<(), Error> {
         let Some(values) = self.0 else { return Ok(()) };
         values.try_for_each(0..values.len(), |segment, value| match (lo..=hi).contains(&value) {
@@ -136,6 +136,7 @@ impl<'a> RowsToCheck<'a> {
     ///
     /// Returns the error that a call with these rows would return.
     pub fn check(self) -> Result<(), Error> {
+        // A `k` of 0 is always valid, so only the rows can fail.
         self.resolve(&LoweredArg::from_count(0)).map(drop)
     }
 
@@ -155,13 +156,16 @@ impl<'a> RowsToCheck<'a> {
             LayoutToCheck::FullRows => rows(LoweredArg::from_count(length), None, SizeRule::PLAIN),
             LayoutToCheck::Padded { sizes, starts, sizes_are_ends, next_n } => {
                 match (sizes.0, starts.and_then(|starts| starts.0)) {
+                    // The lengths are known: either the sizes are the lengths, or they are ends with known
+                    // starts.
                     (Some(sizes), starts) if starts.is_some() || !sizes_are_ends => {
                         let hi = max_length.map_or(length, |bound| bound.min(length));
                         let size = LoweredArg { source: ArgSource::Sequence(sizes), lo: 0, hi };
                         rows(size, starts, SizeRule { are_ends: sizes_are_ends, next_n, span: None })
                     }
                     (ends, starts) => {
-                        // The lengths are unknown, so check the starts or the ends on their own.
+                        // The lengths are unknown, so check the starts or the ends on their own. `ends` is
+                        // only set here if the sizes are end positions.
                         MaybeKnownIntegers(starts).check_all_in_range(ArgumentName::Start, [0, length])?;
                         MaybeKnownIntegers(ends.filter(|_| next_n == 1))
                             .check_all_in_range(ArgumentName::End, [i128::MIN, length])?;
@@ -186,8 +190,8 @@ impl<'a> RowsToCheck<'a> {
 impl TableToCheck<'_> {
     /// Returns the length of the table's buffer and its layout.
     ///
-    /// The layout is `Mapped` even if there is no row map. That skips the check that each segment has a row,
-    /// which the caller can make from the array shapes alone.
+    /// The layout is `Mapped` even if there is no row map, so that validation does not check that each
+    /// segment has a table row. The caller can check that from the array shapes alone.
     const fn len_and_layout(self) -> (usize, TableLayout) {
         (self.row_count.saturating_mul(self.width), TableLayout::Mapped(Spacing::dense(self.width)))
     }

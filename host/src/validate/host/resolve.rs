@@ -1,4 +1,8 @@
 //! Validates a call whose buffers are all in host memory, and builds its [`HostShape`].
+//!
+//! The entry point is [`HostShape::resolve`]. It checks the segments and `k` first, then the output pitches,
+//! the page table and the mask, then the lengths of the input and output buffers, and last the translated
+//! indices.
 
 use super::{DerivedLengths, HostSegment, HostShape, ResolvedLayout, RowGrid, SegmentValues, window_range};
 use crate::args::{ArgSource, IntView, LoweredArg};
@@ -52,6 +56,7 @@ fn resolve_sizes<'a>(
         required_size_count(segments as u64, rule.next_n, matches!(size.source, ArgSource::Sequence(_)))?;
     let sizes = match size.source {
         ArgSource::Sequence(sizes) if rule.are_ends || rule.next_n != 1 => sizes,
+        // Each size is simply the length of a row.
         _ => return resolve_values(size, segments, BufferName::Sizes, checked_segment_size),
     };
     check_buffer_len(rule.buffer_name(), required_sizes.into(), sizes.len())?;
@@ -65,9 +70,11 @@ fn resolve_sizes<'a>(
 impl<'a> HostShape<'a> {
     /// Validates the segments and their `k`, for a key buffer of `buffer_len` elements.
     ///
-    /// Returns the shape, whose output rows and `total_keys` are not set yet, and the declared bound of the
-    /// segment length. Outputs are checked against that bound, so that their required size does not depend on
-    /// the data.
+    /// `stride` is the distance between adjacent keys of a segment, in elements.
+    ///
+    /// Returns the shape and the declared bound of the segment length. The shape's output rows and
+    /// `total_keys` are not set yet. Outputs are checked against the bound instead of the actual lengths, so
+    /// that their required size does not depend on the data.
     #[inline]
     pub(super) fn resolve_segments(
         layout: &SegmentLayout<'a, HostMemory>,
@@ -245,6 +252,7 @@ impl<'a> HostShape<'a> {
 
     /// Sets `total_keys`, and returns the number of elements that the key buffer must have.
     fn count_keys_and_extent(&mut self, stride: usize) -> u128 {
+        let elements_spanned_by_keys = |keys: u64| elements_spanned_by_rows(1, 0, keys, stride);
         match self.layout {
             ResolvedLayout::Axis { axis, length } => {
                 self.total_keys = self.num_segments as u128 * length as u128;
@@ -256,9 +264,11 @@ impl<'a> HostShape<'a> {
             }
             ResolvedLayout::RowGrid { grid, length } => {
                 self.total_keys = self.num_segments as u128 * length as u128;
-                grid.last_row_start() + elements_spanned_by_rows(1, 0, length as u64, stride)
+                grid.last_row_start() + elements_spanned_by_keys(length as u64)
             }
             ResolvedLayout::Rows { pitch, size } => {
+                // Any row may reach furthest, because rows may overlap or be empty. The span of `i + 1` rows
+                // of row `i`'s length ends where row `i` ends.
                 let mut required_len = 0;
                 for (i, size) in (0..self.num_segments).map(|i| (i, size.get(i))) {
                     self.total_keys += size as u128;
@@ -289,7 +299,7 @@ impl<'a> HostShape<'a> {
                 self.total_keys = last.abs_diff(first);
                 // The offsets have already been checked against the key buffer, but the value buffer must be
                 // checked too. The offsets do not decrease, so the last one is the end of all segments.
-                elements_spanned_by_rows(1, 0, if self.total_keys == 0 { 0 } else { last as u64 }, stride)
+                elements_spanned_by_keys(if self.total_keys == 0 { 0 } else { last as u64 })
             }
             ResolvedLayout::Windows { begins, ends, .. } => {
                 let mut max_end = 0;
@@ -297,13 +307,13 @@ impl<'a> HostShape<'a> {
                     self.total_keys += window.len() as u128;
                     max_end = max_end.max(window.end);
                 }
-                elements_spanned_by_rows(1, 0, max_end as u64, stride)
+                elements_spanned_by_keys(max_end as u64)
             }
         }
     }
 
     /// Checks the row map of a mask that has `row_count` rows. An entry beyond the last row is an error,
-    /// unless its segment is empty or has a `k` of 0.
+    /// unless its segment is empty or has a `k` of 0. A negative entry is valid, and means "not masked".
     pub(super) fn check_mask_rows(
         &self,
         row_map: &IntView<'_, HostMemory>,
@@ -410,6 +420,7 @@ fn check_windows(
     for segment in 0..begins.len() {
         let (Some(begin), Some(end)) = (begins.get(segment), ends.get(segment)) else { continue };
         if end <= begin.max(0) {
+            // The window is empty, so its begin and end may have any value.
             continue;
         }
         if begin < 0 || end > i128::from(key_count) {

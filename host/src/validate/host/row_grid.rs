@@ -1,8 +1,10 @@
 //! Rows that form a multidimensional grid, in which each dimension has its own pitch. Such rows come from an
 //! array view whose leading dimensions are sliced or permuted.
 
-/// The `[count, pitch]` of each dimension, innermost first. There is at least one dimension, and no count is
-/// 0.
+/// Rows that form a multidimensional grid, described by the `[count, pitch]` of each dimension, innermost
+/// first. There is at least one dimension, and no count is 0.
+///
+/// For example, `[[2, 6], [3, 2]]` describes six rows, which start at the elements 0, 6, 2, 8, 4 and 10.
 ///
 /// A *run* is a sequence of rows that differ only in the innermost dimension, and so are evenly spaced.
 #[derive(Clone, Copy, Debug)]
@@ -35,7 +37,7 @@ impl<'a> RowGrid<'a> {
         // The combined index of the dimensions that have not been handled yet.
         let mut outer_index = row / run_len;
         for &[count, pitch] in &self.0[1..] {
-            // Skip the division if possible, as it always is for the outermost dimension.
+            // Avoid the division if the quotient is 0, which is always the case for the outermost dimension.
             let (quotient, index) = if outer_index < count {
                 (0, outer_index)
             } else {
