@@ -41,6 +41,7 @@ pub(crate) fn sample<K: Logit>(batch: &SamplerBatch<'_>, logits: &[K]) -> Result
             &mut tokens,
         )
         .run(&Env::cpu())?;
+    // A row without a token gets −1, which becomes `u32::MAX`.
     Ok(Tensor::from_vec(
         tokens.into_iter().map(i32::cast_unsigned).collect(),
         batch.output_shape.clone(),

@@ -86,6 +86,7 @@ fn select_typed<K: Key + CudaDType + DeviceRepr>(
         let (keys_address, _keys_guard) = keys.device_ptr(candle_stream);
         let (values_address, _values_guard) = values.device_ptr_mut(candle_stream);
         let (indices_address, _indices_guard) = indices.device_ptr_mut(candle_stream);
+        // This is a closure because the request is built twice: to size the workspace, and to run.
         let request = || {
             let keys_address = keys_address + (call.start_offset * size_of::<K>()) as u64;
             // SAFETY: the view covers the tensor's storage from the first row to the end, which candle has
@@ -95,7 +96,8 @@ fn select_typed<K: Key + CudaDType + DeviceRepr>(
             // SAFETY: the view covers a new buffer that nothing else can access yet. It is freed in the order
             // of candle's stream, like the keys.
             let values = unsafe { DeviceViewMut::<K>::from_raw(values_address, values_len) };
-            // SAFETY: the same holds for this buffer as for `values`.
+            // SAFETY: the view covers a new buffer that nothing else can access yet. It is freed in the order
+            // of candle's stream, like the keys.
             let indices = unsafe { DeviceViewMut::<u32>::from_raw(indices_address, indices_len) };
             call.request(keys, values, indices)
         };

@@ -1,4 +1,5 @@
-//! A device-independent description of a call, and its conversion to a request.
+//! [`TensorCall`], which describes a tensor's rows and a selection from them, on any device. `cpu` and `cuda`
+//! convert it to a `cluster-topk` request.
 
 use crate::Error;
 use candle_core::{DType, Shape, Tensor};
@@ -90,6 +91,8 @@ impl TensorRowLayout {
         }
         // The stride of any other dimension of size 1 is not used either, so skip those dimensions.
         for (&dim, &dim_stride) in outer_dims.iter().zip(outer_strides).rev().filter(|(dim, _)| **dim != 1) {
+            // The innermost of these dimensions sets the pitch. Each further one must step over exactly the
+            // rows that have been counted so far.
             if rows.count == 1 {
                 rows.pitch = dim_stride;
             } else if dim_stride != rows.pitch * rows.count {

@@ -101,6 +101,7 @@ impl TopK {
 
 /// The samplers of a call, stored as one array per parameter.
 pub(crate) struct SamplerBatch<'m> {
+    /// The layout of the rows of logits. Its `k` and output shape are not used.
     pub(crate) call: TensorCall,
     /// The shape of the output tensor, which is that of the logits without the last dimension.
     pub(crate) output_shape: Shape,
@@ -125,7 +126,9 @@ impl<'m> SamplerBatch<'m> {
         fn collect_field<T>(samplers: &[Sampler], field: fn(&Sampler) -> T) -> Vec<T> {
             samplers.iter().map(field).collect()
         }
-        let call = TensorCall::new(top_k.contract, Direction::Largest, logits, 0)?;
+        // Sampling only uses the call's row layout.
+        let unused_k = 0;
+        let call = TensorCall::new(top_k.contract, Direction::Largest, logits, unused_k)?;
         let output_shape = Shape::from(&logits.dims()[..logits.rank() - 1]);
         let rows = output_shape.elem_count();
         if samplers.len() != rows && samplers.len() != 1 {
@@ -142,6 +145,7 @@ impl<'m> SamplerBatch<'m> {
         let float_parameters = [
             collect_field(samplers, |sampler| sampler.temperature),
             collect_field(samplers, |sampler| sampler.min_p),
+            // candle disables top-p with 0, and `cluster-topk` with 1.
             collect_field(samplers, |sampler| if sampler.top_p == 0.0 { 1.0 } else { sampler.top_p }),
         ];
 
@@ -171,8 +175,8 @@ impl<'m> SamplerBatch<'m> {
         }
     }
 
-    /// Builds the sampling request from copies of the parameter arrays, which must be in the same memory
-    /// space as the logits.
+    /// Builds the sampling request. `ks`, `seeds_and_positions` and `float_parameters` must be this batch's
+    /// arrays of the same names, or copies of them, in the same memory space as the logits.
     pub(crate) fn build_sampling<'i, 'o, K: Logit, M: Memory>(
         &self,
         logits: Segments<'i, K, M, usize>,

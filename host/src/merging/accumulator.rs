@@ -145,6 +145,7 @@ pub struct Adding<'a, 'i, 'o, K: Key, M: Memory> {
     pub(super) workspace: Option<M::ViewMut<'a, u8>>,
 }
 
+/// The keys that an [`Adding`] call adds, with one row per query, and their optional mask and ids.
 #[derive(Clone, Copy)]
 pub(super) struct AccumulatorChunk<'i, K: Key, M: Memory> {
     pub(super) keys: Segments<'i, K, M, WholeBuffer>,
@@ -203,6 +204,7 @@ impl<'a, 'i, K: Key, M: Memory> Adding<'a, 'i, '_, K, M> {
         check_mask_size(self.chunk.mask, rows, DeclaredLengths::Exactly(length))?;
         match &self.chunk.ids {
             Some(ids) => ids.check_buffer_len([rows, length])?,
+            // The ids are consecutive, so only the last one needs to be checked.
             None => drop(checked_id(i128::from(self.chunk.first_id) + length.saturating_sub(1) as i128)?),
         }
         Ok(length)

@@ -1,4 +1,5 @@
-//! Merging in device memory. A call has up to four steps, of which only a chunk needs the first two:
+//! Merging in device memory. A call has up to four steps. A [`Merging`] call starts at step 3, whereas an
+//! [`Adding`] call must first reduce its chunk to lists:
 //!
 //! 1. If the chunk has ids, a kernel builds the mask that excludes its empty columns.
 //! 2. A selection reduces the chunk to one list per query.
@@ -54,18 +55,22 @@ struct JoinedRows {
     ids: u64,
     /// The number of items in each joined row.
     lengths: u64,
-    /// The number of items in each [span](JoinTeams::spans), or the address 0 if each query is a single span.
+    /// The number of items in each [span](JoinTeams::spans), which is the piece of a query that one team of
+    /// threads copies. The address is 0 if each query is a single span.
     span_lengths: u64,
 }
 
 /// The steps of a merge, with their buffers allocated in the workspace.
 struct MergeSteps<'i, K: Key> {
+    /// The mask that excludes the empty columns, if the input is a chunk with ids.
     id_mask: Option<IdMask<RawBuffer<u32>>>,
     /// The selection that writes `lists`, if the input is a chunk.
     chunk_selection: Option<Call<'i, 'static, K, DeviceMemory>>,
     lists: Lists<'i, K, DeviceMemory>,
     joined_rows: JoinedRows,
+    /// How the threads of `join_lists` share the copying.
     teams: JoinTeams,
+    /// The selection from the joined rows, which writes the outputs.
     final_selection: Call<'i, 'static, K, DeviceMemory>,
 }
 
@@ -128,10 +133,11 @@ impl<'i, K: Key> DeviceMerge<'_, 'i, K> {
         Ok(MergeSteps { id_mask, chunk_selection, lists, joined_rows, teams, final_selection })
     }
 
-    /// Chooses the teams of threads for the join, and returns them with the address of the span lengths.
+    /// Divides the threads of `join_lists` into *teams*, and returns the division and the address of the span
+    /// lengths, or 0 if there are none.
     ///
-    /// A long query is divided into *spans*, which separate teams copy. If the workspace has no space for the
-    /// span lengths, a single team copies each query instead.
+    /// A query with many slots is divided into *spans*, and each team copies one span. If the workspace has
+    /// no space for the span lengths, a single team copies each query instead.
     fn plan_teams(self, slots_per_row: u32, scratch: &mut WorkspaceAllocator) -> (JoinTeams, u64) {
         let queries = self.params.queries;
         let teams = JoinTeams::new(queries as u32, slots_per_row, self.gpu.sm_count());
@@ -143,6 +149,7 @@ impl<'i, K: Key> DeviceMerge<'_, 'i, K> {
         }
     }
 
+    /// Returns the selections, kernels and workspace size of the merge, without touching any buffer.
     fn job_plan(self) -> Result<JobPlan<'i, K>, Error> {
         let output_len = self.params.queries * self.params.k;
         // The placeholders for the outputs have their own allocator, so that they do not count towards the
@@ -265,7 +272,9 @@ impl<'i, K: Key> DeviceMerge<'_, 'i, K> {
         // been validated. `plan_steps` has allocated every slot of the joined rows, and the span lengths.
         unsafe { launch.launch(blocks, block_shape, &join_params) }?;
         if teams.spans > 1 {
-            // SAFETY: the shape and the buffers are those of the previous launch, which writes the span
+            // Each span has dropped its own empty slots, so a second launch closes the gaps between the
+            // spans.
+            // SAFETY: the shape and the buffers are the same as in the previous launch, which writes the span
             // lengths.
             unsafe { launch.launch(blocks, block_shape, &JoinParams { closes_gaps: 1, ..join_params }) }?;
         }
@@ -278,6 +287,7 @@ impl<'i, K: Key> DeviceMerge<'_, 'i, K> {
 impl_composite_job!(['o, K: Key] Merging<'_, 'o, K, DeviceMemory>: 'o);
 
 impl<'i, K: Key> Merging<'i, '_, K, DeviceMemory> {
+    /// Validates the call, and returns its merge, which has no earlier results.
     fn device_merge<'g>(&self, gpu: &'g Gpu, contract: Contract) -> Result<DeviceMerge<'g, 'i, K>, Error> {
         self.validate()?;
         Ok(DeviceMerge {

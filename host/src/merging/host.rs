@@ -1,7 +1,12 @@
 //! Merging in host memory.
 //!
+//! A [`Merging`] call starts from the caller's lists. An [`Adding`] call first selects the best items of its
+//! chunk, which gives one list per query. It must also keep the accumulator's earlier results, of which each
+//! query has `prior_len`.
+//!
 //! For each query, the earlier results (if any) and the lists are concatenated into a *joined row*. A
-//! selection then picks the best `k` slots of each joined row.
+//! selection then picks the best `k` slots of each joined row. Where possible, an `Adding` call takes the
+//! faster [two-way merge](super::two_way_merge) instead.
 
 use super::accumulator::{AccumulatorChunk, lists_from_chunk};
 use super::lists::IdMap;
@@ -206,6 +211,7 @@ fn joined_selection_call<'i, 'o, K: Key>(
 /// Only the keys are joined. The ids are looked up afterwards, because few of them are needed.
 ///
 /// `is_in_output_order` means that `lists` has a single part, which a selection with this `spec` has written.
+/// Its items then already have the order that the outputs need, so they can sometimes just be copied.
 fn join_and_select<K: Key>(
     engine: &impl Engine<HostMemory>,
     spec: &EnvSpec,
@@ -230,6 +236,7 @@ fn join_and_select<K: Key>(
     let mut slot_mask = try_filled_vec(u32::MAX, queries * words_per_row)?;
     let mut has_empty_slots = false;
     let mut mark_empty = |query: usize, slot: usize| {
+        // No slot is marked twice, so the XOR always clears its bit.
         slot_mask[query * words_per_row + slot / 32] ^= 1 << (slot % 32);
         has_empty_slots = true;
     };
@@ -240,12 +247,14 @@ fn join_and_select<K: Key>(
     }
     for part in 0..parts {
         let (part_start, offset) = (part * queries * length, id_map.offset(part));
-        // The bitwise OR of a part's ids is fast to compute. It usually proves that no slot is empty and that
-        // no id overflows, so that the ids need not be checked one by one.
+        // The bitwise OR of a part's ids is fast to compute, and usually saves checking them one by one. An
+        // empty slot's id has all bits set, so it makes the OR equal to `empty_id`. If the OR is not
+        // negative, it is also an upper bound of the ids, and can show that adding the offset does not
+        // overflow.
         let id_bits = lists.ids.bitwise_or(part_start..part_start + queries * length);
-        let is_full = id_bits >= 0 && id_bits != lists.empty_id;
+        let has_no_empty_slot = id_bits >= 0 && id_bits != lists.empty_id;
         if matches!(id_map, IdMap::Offsets(_))
-            && is_full
+            && has_no_empty_slot
             && offset >= 0
             && checked_id(id_bits + offset).is_ok()
         {
@@ -275,8 +284,9 @@ fn join_and_select<K: Key>(
     }
 
     let mut joined_keys = try_filled_vec(K::zeroed(), queries * row_len)?;
-    // For each slot of a joined row after the earlier results, `origins` holds the position of the first
-    // query's id in `lists.ids`, and the id offset of the slot's part.
+    // `origins` tells where to find the id of each slot that comes from a list. An entry holds the position
+    // of that id in `lists.ids` for query 0, and the id offset of the slot's part. For any other query, the
+    // position is `query * length` larger.
     let mut origins = try_filled_vec((0, 0), row_len - prior_len)?;
     for (part, origins) in origins.chunks_mut(length.max(1)).enumerate() {
         let offset = id_map.offset(part) as i64;
@@ -293,7 +303,9 @@ fn join_and_select<K: Key>(
     for (query, row) in outputs.ids.chunks_mut(params.k).take(queries).enumerate() {
         let prior_ids = &prior_ids[query * prior_len..][..prior_len];
         for entry in row.iter_mut().take_while(|entry| **entry != NO_ID) {
-            // Look up both ids, because a branch on the source of each item would often be mispredicted.
+            // Look up the slot both as an earlier result and as a list item, because a branch between the two
+            // would often be mispredicted. The lookup that does not apply has its index clamped, and its
+            // result is discarded.
             let slot = *entry as usize;
             let new_id = origins.get(slot.saturating_sub(prior_len)).map_or(0, |&(position, offset)| {
                 id_map.map_id(offset.into(), query, lists.ids.get(position + query * length).unwrap_or(0))

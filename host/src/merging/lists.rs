@@ -1,4 +1,5 @@
-//! [`Lists`], which holds the top-k results of several parts, and the call that merges them.
+//! [`Lists`], which holds the top-k results of several parts, and the call that merges them. A *part* is a
+//! piece of the data that has had its own top-k, such as a shard. `host` and `device` run the call.
 
 use super::{MergeOutputs, MergeParams, checked_id};
 use crate::args::{ArgSource, IntView, Integer, LoweredArg, OffsetArg};
@@ -15,7 +16,8 @@ pub struct Lists<'i, K: Key, M: Memory> {
     pub(super) ids: IntView<'i, M>,
     /// The id that marks an empty slot: −1 for a signed id type, and the maximum for an unsigned one.
     pub(super) empty_id: i128,
-    /// `[parts, queries, length]`.
+    /// The shape of `keys` and `ids`: `[parts, queries, length]`, where `length` is the number of slots in
+    /// one list.
     pub(super) shape: [usize; 3],
     pub(super) id_map: IdMap<'i, M>,
 }
@@ -66,6 +68,7 @@ impl<'i, K: Key, M: Memory> Lists<'i, K, M> {
         ids: impl Input<'i, Elem = T, Memory = M>,
         shape: [usize; 3],
     ) -> Self {
+        // Only an unsigned type has all of its bits set in its maximum.
         let is_unsigned = T::MAX.count_ones() as usize == 8 * size_of::<T>();
         let (ids, empty_id) = (T::int_view::<M>(ids.into_view()), if is_unsigned { T::MAX } else { -1 });
         Self { keys: keys.into_view(), ids, empty_id, shape, id_map: IdMap::Offsets(0.lower_offset()) }
@@ -162,6 +165,7 @@ impl<'o, K: Key, M: Memory> Merging<'_, 'o, K, M> {
         check_buffer_len(BufferName::Ids, total_slots, ids.len())?;
         let IdMap::Offsets(offsets) = id_map else { return Ok(()) };
         match offsets.source {
+            // Reject only an offset that is too large. A negative offset can still give valid ids.
             ArgSource::Immediate(offset) => checked_id(offset.max(0)).map(drop),
             ArgSource::Deferred(offset) => {
                 check_buffer_len(BufferName::IdOffsets, u128::from(*parts > 0), offset.len())

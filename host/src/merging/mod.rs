@@ -71,7 +71,7 @@ use crate::memory::Memory;
 use crate::requirement::{Contract, OutputOrdering, TieBreak};
 use crate::validate::{check_buffer_len, checked_k, checked_segment_count, checked_segment_size};
 
-/// Returns the contract and backend for a merge's selections.
+/// Returns the contract and backend for the top-k selections that a merge runs internally.
 ///
 /// The contract satisfies the `requested` one, and also keeps equal keys in their input order, because a
 /// later merge breaks its ties by that order.
@@ -117,13 +117,14 @@ impl MergeParams {
     }
 
     /// Checks the lengths of the outputs, and that the number of queries, `k` and `slots_per_query` are
-    /// within the limits of a selection.
+    /// within the limits of a selection. `slots_per_query` is the row length of the merge's final selection.
     fn validate<K: Key, M: Memory>(
         self,
         outputs: &MergeOutputs<'_, K, M>,
         slots_per_query: u128,
     ) -> Result<(), Error> {
-        checked_segment_count(self.queries as i128, 1)?;
+        let cluster_width = 1;
+        checked_segment_count(self.queries as i128, cluster_width)?;
         checked_k(None, self.k as i128, 0, LIMIT.into())?;
         checked_segment_size(None, slots_per_query.try_into().unwrap_or(i128::MAX), 0, LIMIT.into())?;
         let output_len = self.queries as u128 * self.k as u128;

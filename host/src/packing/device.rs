@@ -1,6 +1,7 @@
 //! Packed output in device memory. Each [length class](super#cost) takes three steps:
 //!
-//! 1. The *list* kernel writes a list of the class's segments, with one slot per segment.
+//! 1. The *list* kernel writes the offsets of the packed rows, and a list of the class's segments. Each entry
+//!    of the list is a *slot*.
 //! 2. A selection from the listed segments writes their indices to the workspace.
 //! 3. The *pack* kernel writes the selected keys and indices to the packed rows.
 //!
@@ -70,6 +71,7 @@ impl<'i, K: Key> Packing<'i, '_, K, DeviceMemory> {
         let SegmentLayout::Ragged { offsets, .. } = &whole_call.layout else { return Err(Error::NotRagged) };
         let mut launch = gpu.begin_launch(Self::PACK_KERNEL, launch_mode)?;
         let mut scratch = launch.bind_workspace(&mut workspace)?;
+        // These parameters describe the whole call to the count, list and pack kernels.
         let mut call = KernelParams {
             keys_in: launch.bind_input(BufferName::Keys, &whole_call.keys, keys_len)?,
             keys_len: keys_len as u64,
@@ -89,6 +91,7 @@ impl<'i, K: Key> Packing<'i, '_, K, DeviceMemory> {
         call.options.eligibility =
             launch.bind_mask(&whole_call.eligibility.mask, [shape.segment_count, shape.max_len])?;
         if self.has_global_indices {
+            // Add each segment's offset in the key buffer to its indices.
             call.options.index_map.offset = call.offsets;
         }
         let offsets_out = launch
@@ -106,11 +109,12 @@ impl<'i, K: Key> Packing<'i, '_, K, DeviceMemory> {
             // offsets and the mask, and `counts` has one element per segment.
             unsafe { launch.launch(call.num_segments, block_shape, &CountItemsParams { call, counts }) }?;
             // The later kernels use each segment's count as its `k`.
+            let max_count = i64::MAX;
             call.k = ScalarSource::deferred_sequence(
                 counts,
                 shape.segment_count as u64,
                 ScalarType::U32,
-                i64::MAX,
+                max_count,
             );
         }
         for (selection, class_params) in classes {
@@ -159,7 +163,7 @@ fn plan_length_classes<'i, K: Key>(
     let mut classes = Vec::new();
     for (min_len, max_len) in shape.length_classes().map(|lengths| lengths.into_inner()) {
         // The host cannot read the offsets, so the list has a slot for as many segments as the class can
-        // have.
+        // have. Each of them has at least `min_len` of the `total_keys` keys.
         let slots = shape.segment_count.min(shape.total_keys / min_len);
         let pitch = shape.max_k.min(max_len);
         let mut scratch = allocator_before_classes;
@@ -174,6 +178,7 @@ fn plan_length_classes<'i, K: Key>(
         let mask = whole_call.eligibility.mask.map(|mask| Mask { length_range: None, ..mask });
         let mask = mask.zip(mask_rows).map(|(mask, rows)| mask.remap_rows(rows.view()));
         let call = class_selection_call(whole_call, windows, k, mask, selected.view_mut());
+        // `enqueue` fills in `call`, `offsets_out`, `capacity` and `threads_log2`.
         let params = PackParams {
             call: KernelParams::empty(K::TYPE, whole_call.direction, contract),
             offsets_out: 0,

@@ -54,6 +54,8 @@ impl<K: Key> Packing<'_, '_, K, HostMemory> {
             let mut ends = try_filled_vec(0, count)?;
             let mut ks = try_filled_vec(0, count)?;
             for (i, (segment, _)) in class_segments().enumerate() {
+                // `start` counts elements of the buffer, but a window counts keys, which are `stride`
+                // elements apart.
                 let begin = segment.start / stride;
                 (begins[i], ends[i], ks[i]) = (begin, begin + segment.len, segment.k);
             }
@@ -78,6 +80,7 @@ impl<K: Key> Packing<'_, '_, K, HostMemory> {
                 packed_indices[offset..][..segment.k].copy_from_slice(&row[..segment.k]);
             }
         }
+        // Nothing can fail any more. Gather the keys, and write the outputs.
         for (&HostSegment { start, k, .. }, &offset) in segments.iter().zip(&offsets) {
             for (slot, &index) in (offset..).zip(&packed_indices[offset..][..k]) {
                 self.keys_out[slot] = self.whole_call.keys[start + index as usize * stride];

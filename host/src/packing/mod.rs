@@ -74,7 +74,8 @@ impl<'i, K: Key, M: Memory, S> Selecting<'i, K, M, S> {
 /// A selection with packed output that is ready to `run`. Returned by [`Selecting::packed`].
 #[must_use = "nothing is written before `run`"]
 pub struct Packing<'i, 'o, K: Key, M: Memory> {
-    /// The caller's selection over all segments, with no outputs attached.
+    /// The caller's selection over all segments, with no outputs attached. It is never run itself: each
+    /// length class runs a selection that is derived from it.
     whole_call: Call<'i, 'o, K, M>,
     keys_out: M::ViewMut<'o, K>,
     indices_out: M::ViewMut<'o, i64>,
@@ -147,7 +148,9 @@ impl<'i, 'o, K: Key, M: Memory> Packing<'i, 'o, K, M> {
         if self.whole_call.element_stride == 0 {
             return Err(Error::ZeroStride);
         }
-        let segment_count = checked_segment_count(offsets.len().saturating_sub(1) as i128, 1)? as usize;
+        let cluster_width = 1;
+        let segment_count =
+            checked_segment_count(offsets.len().saturating_sub(1) as i128, cluster_width)? as usize;
         let total_keys = M::view_len::<K>(&self.whole_call.keys).div_ceil(self.whole_call.element_stride);
         check_buffer_len(
             BufferName::OffsetsOut,
@@ -171,11 +174,12 @@ impl<'i, 'o, K: Key, M: Memory> Packing<'i, 'o, K, M> {
 }
 
 impl PackingShape {
-    /// Returns the range of segment lengths of each class, shortest first. There is always at least one
-    /// class.
+    /// Groups the segments into *length classes*, each of which gets its own selection. Returns the range of
+    /// segment lengths of each class, shortest first. There is always at least one class.
     ///
     /// The first class ends at eight times the mean length, and each later class ends at eight times the end
-    /// of the previous one. No class extends beyond `max_len`.
+    /// of the previous one. No class extends beyond `max_len`. For example, a mean of 10 and a `max_len` of
+    /// 1,000 give `1..=80`, `81..=640` and `641..=1000`. Empty segments belong to no class.
     fn length_classes(self) -> impl Iterator<Item = RangeInclusive<usize>> {
         let class_after = move |previous_end: usize, base_len: usize| {
             previous_end + 1..=base_len.saturating_mul(8).min(self.max_len)
@@ -204,6 +208,7 @@ fn class_selection_call<'i, 'o, K: Key, M: Memory>(
     }
 }
 
+/// Returns the contract and backend for the selection of each length class.
 const fn selection_spec(contract: Contract) -> EnvSpec {
     EnvSpec { contract, backend: BackendOverride::Automatic }
 }

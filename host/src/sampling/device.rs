@@ -3,6 +3,8 @@
 //! * The *sorted path* selects the candidates into the workspace, and a second kernel samples from them.
 //! * The *search* is a single kernel that reads whole rows, and needs no workspace.
 //!
+//! If the call writes log-probabilities over the whole vocabulary, a log-softmax kernel follows either path.
+//!
 //! In kernel names, `draw` stands for sampling.
 #![allow(unsafe_code, reason = "launching a kernel and capturing a graph are unsafe")]
 
@@ -39,6 +41,7 @@ use cluster_topk_abi::plan::KernelName;
 
 /// The steps that precede the sampling kernel on the sorted path. They write to the workspace.
 struct SortedPathSteps<'i, K: Logit> {
+    /// The mask that excludes the empty columns (id −1) from the selection, if the call has ids.
     id_mask: Option<IdMask<RawBuffer<u32>>>,
     selection: Call<'i, 'static, K, DeviceMemory>,
     /// The address of the logits that the selection writes.
@@ -48,6 +51,7 @@ struct SortedPathSteps<'i, K: Logit> {
 }
 
 /// Registers the logits as an input of `launch`, and returns their description for a kernel, without a mask.
+/// The first argument is the result of `Segments::lower`.
 /// [`checked_dimensions`](crate::rows::checked_dimensions) must have accepted the rows.
 pub(super) fn lower_logit_rows<'s, K: Logit>(
     (logits, layout, stride): &'s (DeviceView<'_, K>, SegmentLayout<'_, DeviceMemory>, usize),
@@ -86,7 +90,8 @@ pub(super) const fn with_mask(logit_rows: LogitRows, eligibility: Eligibility) -
     LogitRows { mask, mask_rows: eligibility.rows, ..logit_rows }
 }
 
-/// Returns the public plan of a job whose main kernel searches whole rows.
+/// Returns the public plan of a sampling or filtering call that takes the search. That kernel reads whole
+/// rows to find each row's *cutoff*, the last token that survives the filters.
 pub(super) fn cutoff_search_plan<K: Logit>(
     gpu_plan: GpuPlan,
     [rows, length, max_k, output_pitch]: [usize; 4],
@@ -125,6 +130,8 @@ fn is_search_faster_than_sort(
     // Each row occupies at least a warp, so it counts as at least 32 candidates.
     let is_quickly_sorted = max_k <= MAX_K_FOR_FAST_SORT
         && rows.max(1) * max_k.max(32) <= break_even_candidates_per_sm * gpu.sm_count() as usize;
+    // A search only wins on rows of up to 64 logits, or on rows of up to `MAX_SORTED_CANDIDATES` logits of
+    // which at least a fifth are candidates.
     (length <= 64 || length <= (5 * max_k).min(MAX_SORTED_CANDIDATES)) && !is_quickly_sorted
 }
 
@@ -231,6 +238,7 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
         self.optional_log_softmax_launch(gpu, shape).map_or(Ok(()), |log_softmax| log_softmax.prepare(gpu))
     }
 
+    /// Plans the log-softmax kernel, if the call writes log-probabilities over the whole vocabulary.
     fn optional_log_softmax_launch(
         &self,
         gpu: &Gpu,
@@ -239,13 +247,14 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
         self.needs_log_softmax().then(|| log_softmax_launch::<K>(gpu, [rows, length]))
     }
 
-    /// Returns whether the rows are so short that the choice of path depends on the number of rows and on
-    /// `k`.
+    /// Returns whether the same call could take either path if it had a different `k` or number of rows. That
+    /// is the case for short rows, unless an option decides the path.
     fn may_sort_or_search(&self, shape: SamplingShape) -> bool {
         !self.must_sort() && shape.length <= MAX_SORTED_CANDIDATES && !self.filters.needs_vocabulary_weight()
     }
 
-    /// Returns the search's launch, or `None` if the call would take the sorted path given enough workspace.
+    /// Chooses the path, assuming that the workspace is large enough. Returns the search's launch, or `None`
+    /// for the sorted path.
     fn preferred_search_launch(
         &self,
         gpu: &Gpu,
@@ -259,7 +268,9 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
         (!sorts).then(|| self.search_launch(gpu, shape)).transpose()
     }
 
-    /// Returns the search's launch, or `None` if the call takes the sorted path with its actual workspace.
+    /// Chooses the path for the workspace that the call actually has. Returns the search's launch, or `None`
+    /// for the sorted path. Unless it must sort, a call whose workspace is too small falls back to the
+    /// search.
     fn chosen_search_launch(&self, gpu: &Gpu, shape: SamplingShape) -> Result<Option<WholeRowLaunch>, Error> {
         let preferred = self.preferred_search_launch(gpu, shape)?;
         if preferred.is_some() || self.must_sort() {
@@ -356,6 +367,8 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
         let (k, [temperature, min_p, top_p]) = self.filters.lower(&mut launch, rows)?;
         let unmasked_rows = lower_logit_rows(&lowered_logits, [rows, length], &mut launch)?;
         let needs_vocabulary_weight = self.filters.needs_vocabulary_weight();
+        // The sorted path's kernel gets one thread per candidate, rounded up to whole warps. It gets the
+        // largest block if it must also sum the weights of the whole row.
         let threads_for_candidates =
             (max_k as u32).next_multiple_of(32).clamp(32, SamplingParams::MAX_THREADS);
         let params = SamplingParams {
@@ -426,6 +439,8 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
         }
         if let Some(log_softmax) = log_softmax {
             launch.set_kernel(log_softmax.kernel)?;
+            // Log-probabilities over the vocabulary come from the raw logits, so there is no mask, and the
+            // temperature is 1.
             let params = LogSoftmaxParams {
                 logit_rows: unmasked_rows,
                 ids: ids.address,
@@ -454,8 +469,9 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
 }
 
 impl FilterSettings<'_, DeviceMemory> {
-    /// Returns the filters for which the short-row kernel may have to bisect a row of `length` logits with up
-    /// to `max_k` candidates.
+    /// Returns the filters whose cutoffs the search may have to find, in a row of `length` logits with up to
+    /// `max_k` candidates. The kernel for short rows finds each cutoff by bisection, so these filters
+    /// determine how long it takes.
     pub(super) fn bisected_filters<K: Logit>(&self, length: usize, max_k: usize) -> BisectedFilters {
         let may_have_top_k = max_k < length || !matches!(self.k.source, ArgSource::Immediate(_));
         // A single candidate is simply the best token, which is found without bisection.
@@ -484,6 +500,7 @@ impl FilterSettings<'_, DeviceMemory> {
 }
 
 impl Parameter<'_, f32, DeviceMemory> {
+    /// Registers the parameter's buffer, if any, as an input of `launch`, and returns the kernel parameter.
     pub(super) fn lower_float<'s>(
         &'s self,
         launch: &mut KernelLaunch<'s>,

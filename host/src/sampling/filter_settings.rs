@@ -11,6 +11,7 @@ use crate::validate::checked_k;
 use crate::validate::filters::{FILTER_RANGES, ParameterRange};
 use cluster_topk_abi::sampling::SamplingRule;
 
+/// The filters of a sampling or filtering call, each with one value for all rows or one value per row.
 #[derive(Clone, Copy)]
 pub(super) struct FilterSettings<'i, M: Memory> {
     pub(super) k: LoweredArg<'i, M>,
@@ -33,18 +34,19 @@ impl<'i, M: Memory> FilterSettings<'i, M> {
     }
 
     /// Returns whether any row may apply top-p to its whole vocabulary, which needs the total weight of the
-    /// row.
+    /// row. A token's *weight* is its probability before normalisation.
     pub(super) fn needs_vocabulary_weight(&self) -> bool {
         self.top_p_among == Among::Vocabulary && self.may_have_top_p()
     }
 
-    /// Returns `false` only if top-p is an immediate that removes no token.
+    /// Returns whether top-p may remove tokens. The answer is `false` only if top-p is a scalar that the host
+    /// knows, and is not below 1.
     pub(super) fn may_have_top_p(&self) -> bool {
         self.top_p.immediate().is_none_or(|top_p| top_p < 1.0)
     }
 
-    /// Returns whether the bounds of `k` allow a row to disable top-k. This only applies if `k` is in a
-    /// buffer.
+    /// Returns whether the declared bounds of `k` include 0 or less, so that any row may disable top-k. The
+    /// result is only meaningful if `k` is in a buffer.
     const fn may_disable_top_k(&self) -> bool {
         self.k.lo <= 0
     }
@@ -61,7 +63,7 @@ impl<'i, M: Memory> FilterSettings<'i, M> {
 
     /// Runs the checks that read no buffer, and returns the largest number of candidates that a row can have.
     pub(super) fn checked_max_k(&self, [rows, length]: [usize; 2]) -> Result<usize, Error> {
-        let bound = match self.k.source {
+        let requested_k = match self.k.source {
             ArgSource::Immediate(k) => k,
             _ => {
                 let upper_bound = checked_max_k(self.k, rows)?;
@@ -69,7 +71,7 @@ impl<'i, M: Memory> FilterSettings<'i, M> {
                 if self.may_disable_top_k() { 0 } else { upper_bound as i128 }
             }
         };
-        let max_k = effective_top_k(bound, length);
+        let max_k = effective_top_k(requested_k, length);
         for (parameter, buffer, range) in self.float_parameters() {
             parameter.validate(buffer, range, rows)?;
         }
@@ -100,6 +102,7 @@ impl FilterSettings<'_, HostMemory> {
         }
         let LoweredArg { source, lo, hi } = self.k;
         let is_per_row = matches!(source, ArgSource::Sequence(_));
+        // In both of these cases every `k` is valid, because one that is out of range disables top-k.
         if matches!(source, ArgSource::Immediate(_)) || self.may_disable_top_k() {
             return Ok(());
         }

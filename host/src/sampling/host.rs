@@ -1,4 +1,9 @@
-//! Sampling from logits in host memory.
+//! Sampling from logits in host memory. A call has three steps:
+//!
+//! 1. [`TopTokens`] selects the sorted candidates of each row, or only the best token of a row that will be
+//!    [searched](super#sorting-or-searching).
+//! 2. The CPU engine's threads sample one token from each row, into a temporary buffer.
+//! 3. The results are copied to the outputs, and the survivors are listed if the caller has asked for them.
 
 use super::filter_settings::RowFilterSettings;
 use super::top_tokens::TopTokens;
@@ -20,7 +25,8 @@ use std::sync::OnceLock;
 struct SampledToken {
     token: i32,
     log_probability: f32,
-    /// The number of survivors and their total fixed-point weight. Only used if the candidates are sorted.
+    /// The number of survivors, and the sum of their [weights](SamplingRule::fixed_weight). Both are needed
+    /// to list the survivors, and are only used for that purpose.
     survivor_count_and_weight: (usize, WideSum),
 }
 
@@ -45,6 +51,7 @@ struct SamplingIdMasks {
 /// The logits of a call, with the mask that each step must use.
 #[derive(Clone, Copy)]
 struct SamplingInputs<'i, K: Logit> {
+    /// Excludes the empty columns (id −1) and the tokens that the caller has masked.
     for_sampling: MaskedLogits<'i, K, HostMemory>,
     /// Ignores the caller's mask, but still excludes the empty columns.
     for_log_softmax: MaskedLogits<'i, K, HostMemory>,
@@ -102,6 +109,7 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
             top_tokens.estimate_logits_read(&settings, length)
         };
         let cpu = engine.cpu_engine();
+        // Four tasks per thread balance the load when some rows take longer than others.
         let rows_per_task = rows.div_ceil(4 * cpu.threads());
         let mut results = try_filled_vec(SampledToken::NONE, rows)?;
         let first_error = OnceLock::new();
@@ -161,6 +169,8 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
         Ok(Some(SamplingIdMasks { with_caller_mask, without_caller_mask }))
     }
 
+    /// Pairs the logits with the masks from [`build_id_masks`](Self::build_id_masks). If there are none,
+    /// sampling uses the caller's mask, and the log-softmax uses no mask.
     fn inputs_with_id_masks<'s>(&self, id_masks: Option<&'s SamplingIdMasks>) -> SamplingInputs<'s, K>
     where
         'i: 's,
@@ -175,8 +185,8 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
         }
     }
 
-    /// Samples the token of one row: from its sorted candidates if they suffice, and otherwise from the whole
-    /// row.
+    /// Samples the token of one row. The row's sorted candidates are enough if `top_tokens` has all of them,
+    /// and top-p does not apply to the whole vocabulary. Otherwise the whole row is read.
     fn sample_row(
         &self,
         row: usize,
@@ -189,6 +199,7 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
         let rule = SamplingRule { best_logit: top_tokens.best_logit(row), ..sampling_rule };
         let k = rule.candidate_count(k.into(), max_k as u32);
         let among = self.log_probabilities.as_ref().map(|&(among, _)| among);
+        // The *race* generates the row's random numbers for Gumbel-max sampling.
         let make_race = || {
             let (seed, position) = (self.seed.value_for_row(row), self.position.value_for_row(row));
             let is_seed_shared = !self.seed.is_per_row();

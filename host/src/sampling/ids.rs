@@ -8,6 +8,7 @@ use crate::memory::{HostMemory, Memory};
 /// The largest token id, which is the last column index of the longest possible row.
 const MAX_TOKEN_ID: i64 = i32::MAX as i64 - 1;
 
+/// How a sampling call translates the columns of its logits to token ids.
 #[derive(Clone, Copy)]
 pub(super) struct TokenIds<'i, M: Memory> {
     /// The ids that the caller has provided. Without them, a token's id is its column index.
@@ -37,8 +38,8 @@ impl<M: Memory> TokenIds<'_, M> {
 }
 
 impl TokenIds<'_, HostMemory> {
-    /// Checks the range of each id, and returns whether any column is empty. [`validate`](Self::validate)
-    /// must have succeeded.
+    /// Checks the range of each id, and returns whether any column is *empty*, which means that its id is −1.
+    /// [`validate`](Self::validate) must have succeeded.
     pub(super) fn check_ids_and_detect_empty(&self, dimensions: [usize; 2]) -> Result<bool, Error> {
         let valid_ids = NO_ID..=MAX_TOKEN_ID - self.offset as i64;
         let mut has_empty_columns = false;
@@ -61,8 +62,8 @@ impl TokenIds<'_, HostMemory> {
     }
 }
 
-/// Computes the minimum and maximum of the ids, both starting from 0. It uses SIMD because a scalar loop
-/// would take longer than the sampling itself.
+/// Computes the minimum and the maximum of the ids and 0. Including 0 is harmless, because 0 is a valid id.
+/// The loop is vectorised because a scalar loop would take longer than the sampling itself.
 struct MinMaxIdOp<'a>(&'a [i64]);
 
 impl SimdOp for MinMaxIdOp<'_> {

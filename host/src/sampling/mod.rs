@@ -68,6 +68,9 @@
 //! missing or too small. The exception is a call with [`survivors`](Sampling::survivors), which always sorts
 //! and so requires a workspace.
 
+// `host` and `device` run a `Sampling` call, and `filtering` and `log_softmax` are the other two calls.
+// `filter_settings`, `parameter` and `ids` hold and validate the arguments. `top_tokens` selects the
+// candidates in host memory.
 #[cfg(feature = "gpu")]
 mod device;
 mod filter_settings;
@@ -223,6 +226,7 @@ pub fn sample_all<'i, 'o, G: IntoSegments<'i, Key: Logit>>(
     draw: Draw<impl IntoParameter<'i, u64, G::Memory>, impl IntoParameter<'i, u64, G::Memory>>,
     tokens_out: impl Output<'o, Elem = i32, Memory = G::Memory>,
 ) -> Sampling<'i, 'o, G::Key, G::Memory> {
+    // A `k` of 0 disables top-k.
     sample(logits, 0, draw, tokens_out)
 }
 
@@ -429,7 +433,8 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
         Self { workspace: Some(bytes.into_view_mut()), ..self }
     }
 
-    /// Returns whether the candidates must be sorted, because a search cannot list the survivors.
+    /// Returns whether the candidates must be sorted. That is so if the caller has asked for the survivors,
+    /// because a [search](self#sorting-or-searching) cannot list them.
     const fn must_sort(&self) -> bool {
         self.survivors.is_some()
     }
@@ -445,7 +450,8 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
         let max_k = self.filters.checked_max_k([rows, length])?;
         self.ids.validate([rows, length])?;
         if self.ids.column_ids.is_some() {
-            // With ids, the selection may receive an `IdMask` instead, and never check the caller's mask.
+            // With ids, the caller's mask may be combined with the empty columns into an `IdMask`. The
+            // selection then sees only that mask, so the caller's must be checked here.
             check_mask_size(self.input.mask, rows, DeclaredLengths::Exactly(length))?;
         }
         self.seed.check_buffer_len(BufferName::Seeds, rows)?;

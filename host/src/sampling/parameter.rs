@@ -16,6 +16,7 @@ pub(super) enum ParameterSource<'a, T: Copy + 'a, M: Memory> {
     Immediate(T),
     /// One value for all rows, in the first element of a buffer.
     Shared(M::View<'a, T>),
+    /// A buffer with one value for each row.
     PerRow(M::View<'a, T>),
 }
 
@@ -52,7 +53,8 @@ impl<T: Copy> Parameter<'_, T, HostMemory> {
 }
 
 impl<M: Memory> Parameter<'_, f32, M> {
-    /// Checks the length of a buffer, or the range of an immediate. The values in a buffer are not read.
+    /// Checks the length of the parameter's buffer or, for a scalar that the host knows, that it is within
+    /// `range`. The values in a buffer are not read.
     pub(super) fn validate(
         &self,
         buffer: BufferName,

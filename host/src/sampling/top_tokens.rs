@@ -1,4 +1,8 @@
-//! Selects the best tokens of each row in host memory. Each row gets only as many as its own filters need.
+//! Selects the best tokens of each row in host memory, which is the first step of sampling and of filtering.
+//!
+//! A row is handled in one of [two ways](super#sorting-or-searching). A *sorted* row gets all of its top-k
+//! candidates here. A *searched* row gets only its best token, and the caller then finds the survivors in a
+//! few passes over the whole row.
 
 use super::filter_settings::RowFilterSettings;
 use super::{MAX_SORTED_CANDIDATES, MaskedLogits, SELECTION_SPEC};
@@ -36,12 +40,14 @@ pub(super) struct TopTokens<K> {
 impl<K: Logit> TopTokens<K> {
     /// Allocates the buffers for rows of `length` logits, with one entry of `settings` per row.
     ///
-    /// A row that has so many candidates that a search is faster gets only its best token, unless `must_sort`
-    /// is set.
+    /// If a row has so many candidates that searching it is faster than sorting them, only its best token is
+    /// selected. `must_sort` turns this off.
     pub(super) fn new(settings: &[RowFilterSettings], length: usize, must_sort: bool) -> Result<Self, Error> {
         let token_count = |&RowFilterSettings { sampling_rule, k }: &RowFilterSettings| {
             // The best logit is not known yet. Any finite value gives the count for a row that has a token.
             let k = SamplingRule { best_logit: 0.0, ..sampling_rule }.candidate_count(k.into(), k) as usize;
+            // Sort up to a sixteenth of the row, but at least 1,024 candidates and at most
+            // `MAX_SORTED_CANDIDATES`. Without top-k, `k` equals `length`.
             let prefers_search = k == length || k > MAX_SORTED_CANDIDATES.min((length / 16).max(1024));
             if prefers_search && k > MAX_ALWAYS_SORTED_K && !must_sort { 1 } else { k as u32 }
         };
@@ -64,6 +70,7 @@ impl<K: Logit> TopTokens<K> {
         Call { k: DeferredSequence::new(&self.counts).bounds(0..=self.pitch).lower(), ..call }
     }
 
+    /// Returns the plan of the selection that fills the buffers.
     pub(super) fn plan(
         mut self,
         engine: &impl Engine<HostMemory>,
@@ -83,9 +90,11 @@ impl<K: Logit> TopTokens<K> {
             engine.run(self.selection_call(input.shorten_lifetime()), &SELECTION_SPEC)?;
             return Ok(self);
         }
-        // No selection runs, so its arguments must be validated here.
+        // Every row needs at most its best `f32` token, so scan for it. No selection runs, so the selection's
+        // arguments must be validated here.
         HostShape::resolve(&self.selection_call(input.shorten_lifetime()))?;
         let (cpu, rows) = (engine.cpu_engine(), self.counts.len());
+        // Four tasks per thread balance the load when some rows take longer than others.
         let rows_per_task = rows.div_ceil(4 * cpu.threads());
         cpu.for_each_part(&mut self.tokens, (rows * length) as u64, rows_per_task, |first_row, tokens| {
             for (row, token) in (first_row..).zip(tokens) {
@@ -111,8 +120,8 @@ impl<K: Logit> TopTokens<K> {
         SamplingRule::sort_key(self.best_logit(row), self.tokens[row * self.pitch] as u32)
     }
 
-    /// Returns the `k` best logits and tokens of `row`. Returns `None` if fewer were requested, in which case
-    /// the row must be searched.
+    /// Returns the `k` best logits and tokens of `row`. Returns `None` if fewer than `k` were selected for
+    /// this row, in which case the caller must search the whole row.
     pub(super) fn sorted_candidates(&self, row: usize, k: u32) -> Option<SortedCandidates<'_, K>> {
         let slots = row * self.pitch..row * self.pitch + k as usize;
         (k <= self.counts[row])
@@ -131,6 +140,8 @@ impl<K: Logit> TopTokens<K> {
 }
 
 impl<'i, K: Logit> MaskedLogits<'i, K, HostMemory> {
+    /// Returns the logits and mask with a shorter lifetime. See
+    /// [`LoweredArg::shorten_lifetime`](crate::args::LoweredArg::shorten_lifetime) for why this is needed.
     pub(super) fn shorten_lifetime<'s>(self) -> MaskedLogits<'s, K, HostMemory>
     where
         'i: 's,
@@ -146,6 +157,7 @@ impl<'i, K: Logit> MaskedLogits<'i, K, HostMemory> {
     pub(super) fn check_every_row(self, rows: usize) -> Result<(), Error> {
         let mut logits = try_filled_vec(K::NEG_INFINITY_LOGIT, rows)?;
         let mut tokens = try_filled_vec(-1, rows)?;
+        // Resolving a selection of one token per row validates all rows, without running the selection.
         HostShape::resolve(&self.shorten_lifetime().selection_call(1, &mut logits[..], &mut tokens[..]))
             .map(drop)
     }

@@ -38,6 +38,7 @@ pub(super) struct CandidateLayout {
     column_offsets: Vec<usize>,
     /// The index of each shard's first key within the whole segment, followed by the length of the segment.
     shard_offsets: Vec<usize>,
+    /// The size of one key.
     key_bytes: usize,
     payload: PayloadCode,
     /// How the lists are sampled, or `None` if the ranks do not exchange samples.
@@ -83,6 +84,7 @@ impl CandidateLayout {
         let terms = &all_terms[rank];
         let (segment_count, k, payload) = (terms.segment_count(), terms.k(), terms.payload());
         let total_items = segment_count as u128 * full_row_len as u128;
+        // The keys and the payloads are each padded by less than `BUFFER_ALIGN`.
         let max_buffer_bytes =
             total_items * (size_of::<K>() + payload.bytes()) as u128 + 2 * BUFFER_ALIGN as u128;
         // After this check, no offset or size that is computed from the layout can overflow.
@@ -106,6 +108,7 @@ impl CandidateLayout {
         let samples = RegularSamples::new(u32::try_from(ranks).ok()?, self.k as u32);
         let sample_counts = (0..ranks).map(|rank| samples.count_in_list(self.list_len(rank) as u32) as usize);
         let max_candidates = usize::try_from(samples.max_candidates()).ok()?;
+        // The samples must represent at least `k` items, and must make the rows shorter.
         if sample_counts.sum::<usize>() < samples.samples_for_k as usize || max_candidates >= self.row_len() {
             return None;
         }
@@ -152,8 +155,8 @@ impl CandidateLayout {
         self.segment_count * self.row_len()
     }
 
-    /// Returns the slot of this rank's first candidate in the first row, or 0 if there are no rows. This is
-    /// only meaningful without samples.
+    /// Returns the slot of this rank's first candidate in the first row, or 0 if there are no rows. The
+    /// result is only meaningful if the ranks do not exchange samples.
     pub(super) fn first_local_slot(&self) -> usize {
         self.column_offsets[self.rank].min(self.total_slots())
     }
@@ -186,12 +189,13 @@ impl CandidateLayout {
         self.payload_offset() + (self.total_slots() * self.payload.bytes()).next_multiple_of(BUFFER_ALIGN)
     }
 
-    /// Returns the initial contents of the buffer's payloads on rank 0, where each slot holds the offset of
-    /// the shard that the slot belongs to. The ranks write indices that are relative to their shards, so the
-    /// all-reduce turns them into indices within the whole segment.
+    /// Returns the initial contents of the buffer's payloads on rank 0, as 32-bit words. Each slot holds the
+    /// offset of the shard that the slot belongs to. The ranks write indices that are relative to their
+    /// shards, so the all-reduce adds these offsets, and gives indices within the whole segment.
     ///
     /// Returns `None` on the other ranks, if the payloads are not indices, or if the buffer is empty. It also
-    /// returns `None` with samples, because each rank then adds its own offset.
+    /// returns `None` if the ranks exchange samples. The columns of a rank then depend on the keys, so each
+    /// rank adds its own offset.
     pub(super) fn shard_offset_words(&self) -> Result<Option<Vec<u32>>, Error> {
         if self.rank > 0 || !self.payload.is_index() || self.total_slots() == 0 || self.samples.is_some() {
             return Ok(None);
@@ -243,9 +247,9 @@ impl CandidateLayout {
     /// Builds the selection from this rank's shard, which writes this rank's lists to `keys_out` and
     /// `payload`.
     ///
-    /// Without samples, both outputs must be parts of the candidate buffer that start at
-    /// [`first_local_slot`](Self::first_local_slot). With samples, they are separate buffers that hold only
-    /// this rank's lists.
+    /// If the ranks exchange samples, the outputs are separate buffers that hold only this rank's lists.
+    /// Otherwise both must be parts of the candidate buffer that start at
+    /// [`first_local_slot`](Self::first_local_slot).
     pub(super) fn local_selection_call<'i, 's, K: Key, M: Memory>(
         &self,
         call: &Call<'i, '_, K, M>,
@@ -276,7 +280,7 @@ impl CandidateLayout {
     /// Builds the selection from the candidates of all ranks into the outputs of `call`. Indices are treated
     /// as opaque values, so that they are copied from `payload`.
     ///
-    /// With samples, `counts` must hold the number of candidates of each segment.
+    /// If the ranks have exchanged samples, `counts` must hold the number of candidates of each segment.
     pub(super) fn merge_call<'s, 'o, K: Key, M: Memory>(
         &self,
         call: Call<'_, 'o, K, M>,
@@ -326,7 +330,7 @@ impl CandidateLayout {
 }
 
 /// Converts the padding of an index output into the padding of a value output that has `width` bytes per
-/// value.
+/// value, which is 4 or 8. The merge needs this because it copies indices as values.
 fn index_fill_as_value<K>(fill: Fill<K>, width: usize) -> Fill<K> {
     let mut value = [0; 16];
     if width == 4 {

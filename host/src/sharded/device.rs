@@ -125,7 +125,8 @@ impl<C: DeviceCommunicator> ShardMemory<C, Gpu> for DeviceMemory {
         layout: &CandidateLayout,
         specs: &ShardSpecs,
     ) -> Result<usize, Error> {
-        let scratch_bytes = selection_scratch_bytes(gpu, call, layout, specs, u64::MAX)?;
+        let unlimited_workspace = u64::MAX;
+        let scratch_bytes = selection_scratch_bytes(gpu, call, layout, specs, unlimited_workspace)?;
         Ok(ShardWorkspaceLayout::new(layout, scratch_bytes).total_bytes())
     }
 
@@ -137,8 +138,10 @@ impl<C: DeviceCommunicator> ShardMemory<C, Gpu> for DeviceMemory {
         layout: &CandidateLayout,
         specs: &ShardSpecs,
     ) -> Result<ShardState, Error> {
-        let scratch_bytes = selection_scratch_bytes(gpu, call, layout, specs, u64::MAX)?;
-        // Also load the fallback kernels, because a later call may pass a smaller workspace than it asks for.
+        let unlimited_workspace = u64::MAX;
+        let scratch_bytes = selection_scratch_bytes(gpu, call, layout, specs, unlimited_workspace)?;
+        // Also load the kernels that need less workspace, because a later call may pass a smaller workspace
+        // than `workspace_bytes` asks for.
         load_kernels(gpu, call, layout, specs, scratch_bytes, Gpu::prepare_with_fallback)?;
         let table = if layout.samples().is_some() {
             Some(layout.list_lengths())

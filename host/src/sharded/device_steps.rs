@@ -15,9 +15,10 @@ use crate::memory::Memory;
 use crate::payload::IndexOut;
 use cluster_topk_abi::params::RegularSamples;
 
-/// Returns an output view of `len` elements at address 0, for a call that is planned but never launched.
+/// Returns an output view of `len` elements at address 0. Unless `len` is 0, a call that has this view may be
+/// planned, but must never be launched.
 const fn placeholder_buffer<'a, T>(len: usize) -> DeviceViewMut<'a, T> {
-    // SAFETY: the view is never passed to a kernel.
+    // SAFETY: the view is either empty, or never passed to a kernel.
     unsafe { DeviceViewMut::from_raw(0, len) }
 }
 
@@ -67,8 +68,8 @@ fn for_each_planned_selection<K: Key>(
 /// Returns the bytes of scratch memory that the two selections need. They run one after the other, so they
 /// share that memory.
 ///
-/// `workspace_bytes` is the size of the sharded call's whole workspace. The selections use slower kernels if
-/// the fastest ones do not fit in it.
+/// `workspace_bytes` is the size of the sharded call's whole workspace, or `u64::MAX` for no limit. The
+/// selections use slower kernels if the fastest ones do not fit in it.
 pub(super) fn selection_scratch_bytes<K: Key>(
     gpu: &Gpu,
     call: &Call<'_, '_, K, DeviceMemory>,
@@ -76,6 +77,7 @@ pub(super) fn selection_scratch_bytes<K: Key>(
     specs: &ShardSpecs,
     workspace_bytes: u64,
 ) -> Result<usize, Error> {
+    // The selections can use whatever the other regions of the workspace leave.
     let available_bytes =
         workspace_bytes.saturating_sub(ShardWorkspaceLayout::new(layout, 0).total_bytes() as u64);
     let mut scratch_bytes = 0;
@@ -144,7 +146,7 @@ pub(super) unsafe fn enqueue<K: Key>(
             let (candidate_region, rest) = workspace.split_at(sizes.candidate_bytes);
             let (counts, rest) = rest.split_at(sizes.count_bytes);
             let (list_region, rest) = rest.split_at(sizes.list_bytes);
-            let (sampled, scratch) = rest.split_at(sizes.sample_bytes);
+            let (sample_keys, scratch) = rest.split_at(sizes.sample_bytes);
             let payload_bytes = layout.payload().bytes();
             let candidates =
                 DeviceItemBuffer::new::<K>(candidate_region, layout.total_slots(), payload_bytes);
@@ -158,7 +160,7 @@ pub(super) unsafe fn enqueue<K: Key>(
                     // workspace.
                     unsafe { select_from_shard(gpu, &call, layout, specs, lists, scratch, mode) }?;
                     // SAFETY: only this call uses the region, and its address and size are multiples of 16.
-                    unsafe { gpu.fill_zero(sampled.address, sampled.bytes as u64) }?;
+                    unsafe { gpu.fill_zero(sample_keys.address, sample_keys.bytes as u64) }?;
                     let copier = LocalListCopier {
                         gpu,
                         layout,
@@ -168,18 +170,24 @@ pub(super) unsafe fn enqueue<K: Key>(
                         mode,
                     };
                     // SAFETY: the caller guarantees the conditions for a capture, and `ShardWorkspaceLayout`
-                    // has sized the regions for `layout`.
-                    unsafe { copier.copy_samples::<K>(lists, sampled) }?;
+                    // has sized the regions for `layout`. `check_buffers` has made the context current.
+                    unsafe { copier.copy_samples::<K>(lists, sample_keys) }?;
                     state.begin_exchange();
                     // SAFETY: the region is part of the workspace, which only this call uses.
                     unsafe {
-                        communicator.all_reduce_sum_on_device(gpu, sampled.address, sampled.bytes / 4)
+                        communicator.all_reduce_sum_on_device(gpu, sample_keys.address, sample_keys.bytes / 4)
                     }?;
                     // SAFETY: the caller guarantees the conditions for a capture, and `ShardWorkspaceLayout`
                     // has sized the regions for `layout`. With samples, the state's table holds the list
                     // lengths.
                     unsafe {
-                        copier.copy_candidates::<K>(lists, sampled, list_lengths_address, counts, candidates)
+                        copier.copy_candidates::<K>(
+                            lists,
+                            sample_keys,
+                            list_lengths_address,
+                            counts,
+                            candidates,
+                        )
                     }?;
                 } else {
                     // Without samples, only rank 0 can have a table. It holds the shard offsets, which the
@@ -284,38 +292,41 @@ impl LocalListCopier<'_> {
         }
     }
 
-    /// Enqueues a copy of this rank's samples to this rank's slots in each row of `sampled`.
+    /// Enqueues a copy of this rank's samples to this rank's slots in each row of `sample_keys`.
     ///
     /// # Safety
     ///
-    /// `sampled` must have space for the samples of all ranks and segments. If `self.mode` is
-    /// [`LaunchMode::Captured`], the conditions of [`Gpu::capture`] apply to all regions.
+    /// * The engine's context must be current.
+    /// * `lists` must hold this rank's lists, and `sample_keys` must have space for the samples of all ranks
+    ///   and segments.
+    /// * If `self.mode` is [`LaunchMode::Captured`], the conditions of [`Gpu::capture`] apply to all regions.
     unsafe fn copy_samples<K: Key>(
         self,
         lists: DeviceItemBuffer,
-        sampled: WorkspaceRegion,
+        sample_keys: WorkspaceRegion,
     ) -> Result<(), Error> {
         let RegularSamples { lists: ranks, step, max_per_list, .. } = self.samples;
         let (step, max_per_list) = (step as usize, max_per_list as usize);
         if self.samples.count_in_list(self.layout.list_len(self.layout.rank()) as u32) == 0 {
             return Ok(());
         }
-        let local_slots = sampled.skip_bytes(self.layout.rank() * max_per_list * size_of::<K>());
+        let local_slots = sample_keys.skip_bytes(self.layout.rank() * max_per_list * size_of::<K>());
         // Each sample is the last of `step` items.
         let keys = lists.keys.skip_bytes((step - 1) * size_of::<K>());
         let pitch = ranks as usize * max_per_list;
         let call = self.copy_call::<K>(keys.view(), step, local_slots.view_mut(), PayloadOut::None, pitch);
         // SAFETY: each output row has `max_per_list` slots for this rank, and no list has more samples. The
-        // caller guarantees the conditions for a capture.
+        // caller guarantees that the context is current, and the conditions for a capture.
         unsafe { self.gpu.copy_shard_candidates(call, None, self.mode) }
     }
 
     /// Enqueues a copy of this rank's candidates to their slots in `candidates`. The kernel computes their
-    /// number and position from `sampled`, which holds the samples of all ranks. It also writes each
-    /// segment's total number of candidates to `counts`.
+    /// number and position from `sample_keys`, which holds the samples of all ranks. The kernel also writes
+    /// each segment's total number of candidates to `counts`.
     ///
     /// # Safety
     ///
+    /// * The engine's context must be current.
     /// * The regions must have the sizes that [`ShardWorkspaceLayout`] gives them.
     /// * `list_lengths_address` must point to a device copy of [`CandidateLayout::list_lengths`], which stays
     ///   live until the copy has completed.
@@ -324,7 +335,7 @@ impl LocalListCopier<'_> {
     unsafe fn copy_candidates<K: Key>(
         self,
         lists: DeviceItemBuffer,
-        sampled: WorkspaceRegion,
+        sample_keys: WorkspaceRegion,
         list_lengths_address: u64,
         counts: WorkspaceRegion,
         candidates: DeviceItemBuffer,
@@ -337,9 +348,10 @@ impl LocalListCopier<'_> {
                 output: candidates.payload.view_mut(),
             },
         };
+        let step = 1;
         let call = self.copy_call::<K>(
             lists.keys.view(),
-            1,
+            step,
             candidates.keys.view_mut(),
             payload,
             self.layout.row_len(),
@@ -347,13 +359,13 @@ impl LocalListCopier<'_> {
         let shard_samples = ShardSamples {
             samples: self.samples,
             rank: self.layout.rank(),
-            sample_keys: sampled.address,
+            sample_keys: sample_keys.address,
             list_lengths: list_lengths_address,
             candidate_counts: counts.address,
         };
         // SAFETY: each output row has `row_len` slots, which is enough for the candidates of all ranks. The
-        // caller guarantees that the addresses in `shard_samples` are valid, and the conditions for a
-        // capture.
+        // caller guarantees that the context is current, that the addresses in `shard_samples` are valid, and
+        // the conditions for a capture.
         unsafe { self.gpu.copy_shard_candidates(call, Some(shard_samples), self.mode) }
     }
 }

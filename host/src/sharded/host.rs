@@ -1,4 +1,6 @@
-//! Runs sharded calls on buffers in host memory.
+//! Runs sharded calls on buffers in host memory, in the [steps](super#how-it-works) that the module
+//! documentation lists. [`candidates`](super::candidates) defines the *candidate buffer*, the *lists* that a
+//! rank selects, and the *merge*.
 
 use super::Communicator;
 use super::candidates::{BUFFER_ALIGN, CandidateLayout, aligned_array_bytes};
@@ -85,24 +87,30 @@ impl<C: Communicator, E: Engine<Self>> ShardMemory<C, E> for HostMemory {
         let mut candidates = HostItemBuffer::zeroed::<K>(layout.total_slots(), payload_bytes)?;
         let mut candidate_counts = None;
         if layout.total_slots() > 0 {
-            if let Some(samples) = layout.samples() {
+            if let Some(scheme) = layout.samples() {
                 let list_len = layout.list_len(layout.rank());
                 let mut lists =
                     HostItemBuffer::zeroed::<K>(layout.segment_count() * list_len, payload_bytes)?;
                 let (keys, payload) = lists.keys_and_payload_mut::<K>();
                 select_from_shard(engine, &call, layout, &specs.local, keys, payload)?;
                 state.begin_exchange();
-                let sampled = exchange_samples::<K>(communicator, layout, samples, &lists)?;
+                let sample_keys = exchange_samples::<K>(communicator, layout, scheme, &lists)?;
                 let list_lengths = layout.list_lengths();
                 let ranking = Ranking::of(K::TYPE, call.direction, call.eligibility.nan_order);
-                let samples_per_segment = (samples.lists * samples.max_per_list) as usize;
-                let mut best_samples = try_filled_vec(0, layout.segment_count() * list_lengths.len())?;
-                let sample_rows = sampled.keys::<K>().chunks_exact(samples_per_segment);
-                for (sample_row, counts) in sample_rows.zip(best_samples.chunks_mut(list_lengths.len())) {
-                    count_best_samples(sample_row, samples, &list_lengths, ranking, counts)?;
+                let samples_per_segment = (scheme.lists * scheme.max_per_list) as usize;
+                let mut best_sample_counts = try_filled_vec(0, layout.segment_count() * list_lengths.len())?;
+                let sample_rows = sample_keys.keys::<K>().chunks_exact(samples_per_segment);
+                for (sample_row, counts) in sample_rows.zip(best_sample_counts.chunks_mut(list_lengths.len()))
+                {
+                    count_best_samples(sample_row, scheme, &list_lengths, ranking, counts)?;
                 }
-                candidate_counts =
-                    Some(copy_candidates::<K>(layout, samples, &best_samples, &mut lists, &mut candidates)?);
+                candidate_counts = Some(copy_candidates::<K>(
+                    layout,
+                    scheme,
+                    &best_sample_counts,
+                    &mut lists,
+                    &mut candidates,
+                )?);
             } else {
                 let (keys, payload) = candidates.keys_and_payload_mut::<K>();
                 if let Some(offsets) = layout.shard_offset_words()? {
@@ -150,22 +158,24 @@ fn select_from_shard<K: Key>(
 fn exchange_samples<K: Key>(
     communicator: &impl Communicator,
     layout: &CandidateLayout,
-    samples: RegularSamples,
+    scheme: RegularSamples,
     lists: &HostItemBuffer,
 ) -> Result<HostItemBuffer, Error> {
     let rank = layout.rank();
-    let max_per_list = samples.max_per_list as usize;
-    let step = samples.step as usize;
-    let row_len = samples.lists as usize * max_per_list;
-    let mut sampled = HostItemBuffer::zeroed::<K>(layout.segment_count() * row_len, 0)?;
+    let max_per_list = scheme.max_per_list as usize;
+    let step = scheme.step as usize;
+    let row_len = scheme.lists as usize * max_per_list;
+    let payload_bytes = 0;
+    let mut sample_keys = HostItemBuffer::zeroed::<K>(layout.segment_count() * row_len, payload_bytes)?;
     // `chunks_exact` rejects a size of 0. If the lists are empty, a size of 1 yields no chunks either.
     let lists = lists.keys::<K>().chunks_exact(layout.list_len(rank).max(1));
-    for (row, list) in sampled.keys_and_payload_mut::<K>().0.chunks_exact_mut(row_len).zip(lists) {
+    for (row, list) in sample_keys.keys_and_payload_mut::<K>().0.chunks_exact_mut(row_len).zip(lists) {
+        // Each sample is the last of `step` items.
         let keys = list.iter().skip(step - 1).step_by(step);
         row[rank * max_per_list..].iter_mut().zip(keys).for_each(|(sample, key)| *sample = *key);
     }
-    sampled.all_reduce(communicator)?;
-    Ok(sampled)
+    sample_keys.all_reduce(communicator)?;
+    Ok(sample_keys)
 }
 
 /// Finds the [`RegularSamples::samples_for_k`] best samples of one segment, and adds to `counts[rank]` how
@@ -174,38 +184,39 @@ fn exchange_samples<K: Key>(
 /// Among equal samples, those of the lower rank are preferred, because their items have the lower indices.
 fn count_best_samples<K: Key>(
     sample_row: &[K],
-    samples: RegularSamples,
+    scheme: RegularSamples,
     list_lengths: &[u32],
     ranking: Ranking,
     counts: &mut [u32],
 ) -> Result<(), Error> {
-    // Maps a key to an unsigned integer, such that the best key is the smallest.
+    // Maps a key to an unsigned integer, such that the best key is the smallest. The XOR reverses the order
+    // when selecting the largest keys, and the shift moves the NaNs to the requested end.
     let ordered_key = move |key: &K| {
         let directed = key.to_ordered_bits().to_u64() ^ ranking.direction.mask();
         directed.wrapping_add(ranking.shift) & K::TYPE.width().mask()
     };
-    let slots_by_rank = sample_row.chunks_exact(samples.max_per_list as usize).zip(list_lengths).enumerate();
+    let slots_by_rank = sample_row.chunks_exact(scheme.max_per_list as usize).zip(list_lengths).enumerate();
     let mut keys_and_ranks = Vec::new();
     try_reserve(&mut keys_and_ranks, sample_row.len())?;
     for (rank, (slots, &list_len)) in slots_by_rank {
-        let used_slots = &slots[..samples.count_in_list(list_len) as usize];
+        let used_slots = &slots[..scheme.count_in_list(list_len) as usize];
         keys_and_ranks.extend(used_slots.iter().map(|key| (ordered_key(key), rank)));
     }
-    let needed = samples.samples_for_k as usize;
+    let best_count = scheme.samples_for_k as usize;
     // There are enough samples, because `CandidateLayout` would not have chosen to exchange them otherwise.
-    keys_and_ranks.select_nth_unstable(needed - 1);
-    keys_and_ranks[..needed].iter().for_each(|(_, rank)| counts[*rank] += 1);
+    keys_and_ranks.select_nth_unstable(best_count - 1);
+    keys_and_ranks[..best_count].iter().for_each(|(_, rank)| counts[*rank] += 1);
     Ok(())
 }
 
 /// Copies the prefix of each of this rank's `lists` that can be in the result to this rank's part of
 /// `candidates`. Returns each segment's total number of candidates, over all ranks.
 ///
-/// `best_samples` holds the counts from [`count_best_samples`] for each segment in turn.
+/// `best_sample_counts` has one row per segment, with each rank's count from [`count_best_samples`].
 fn copy_candidates<K: Key>(
     layout: &CandidateLayout,
-    samples: RegularSamples,
-    best_samples: &[u32],
+    scheme: RegularSamples,
+    best_sample_counts: &[u32],
     lists: &mut HostItemBuffer,
     candidates: &mut HostItemBuffer,
 ) -> Result<Vec<u32>, Error> {
@@ -214,12 +225,12 @@ fn copy_candidates<K: Key>(
     let payload_bytes = layout.payload().bytes();
     let (from_keys, from_payload) = lists.keys_and_payload_mut::<K>();
     let (to_keys, to_payload) = candidates.keys_and_payload_mut::<K>();
-    let copy_segment = |(segment, best_samples): (usize, &[u32])| {
+    let copy_segment = |(segment, best_sample_counts): (usize, &[u32])| {
         let counts_by_rank: Vec<u32> = layout
             .list_lengths()
             .into_iter()
-            .zip(best_samples)
-            .map(|(list_len, &best_in_list)| samples.candidates_in_list(list_len, best_in_list))
+            .zip(best_sample_counts)
+            .map(|(list_len, &best_in_list)| scheme.candidates_in_list(list_len, best_in_list))
             .collect();
         let offset_in_row: u32 = counts_by_rank[..layout.rank()].iter().sum();
         let from = segment * local_list_len;
@@ -230,5 +241,5 @@ fn copy_candidates<K: Key>(
             .copy_from_slice(&from_payload[from * payload_bytes..][..count * payload_bytes]);
         counts_by_rank.iter().sum()
     };
-    try_collect_vec(best_samples.chunks(samples.lists as usize).enumerate().map(copy_segment))
+    try_collect_vec(best_sample_counts.chunks(scheme.lists as usize).enumerate().map(copy_segment))
 }

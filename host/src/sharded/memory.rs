@@ -13,9 +13,9 @@ use core::sync::atomic::{AtomicBool, Ordering};
 /// The contract and backend of each of the two selections of a sharded call.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ShardSpecs {
-    /// For the selection from this rank's shard.
+    /// The settings of the selection from this rank's shard.
     pub(super) local: EnvSpec,
-    /// For the selection from the candidates of all ranks.
+    /// The settings of the selection from the candidates of all ranks.
     pub(super) merge: EnvSpec,
 }
 
@@ -56,7 +56,8 @@ impl ShardState {
         Self { is_on_device: true, device_table, is_exchanging: AtomicBool::new(false) }
     }
 
-    /// Must be called before each all-reduce. From this point on, a call that fails cannot be repeated.
+    /// Records that the current call is about to exchange data. Call this before each all-reduce. From then
+    /// on, a call that fails cannot be repeated.
     pub(super) fn begin_exchange(&self) {
         self.is_exchanging.store(true, Ordering::Relaxed);
     }

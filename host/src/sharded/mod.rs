@@ -95,7 +95,8 @@
 //! `PreferLargerIndex`.
 
 // `terms` checks that the ranks agree, and `candidates` lays out the buffer that they exchange. `memory`
-// defines the steps that depend on the kind of memory, and `host` and `device` implement them. `threads` and
+// defines the steps that depend on the kind of memory, and `host` and `device` implement them. `device`
+// leaves the launches to `device_steps`, and the division of the workspace to `workspace`. `threads` and
 // `nccl` are the communicators.
 mod candidates;
 #[cfg(feature = "gpu")]
@@ -197,7 +198,8 @@ pub struct Sharded<C> {
     /// The parameters of this rank's request. Every later request must match them.
     terms: ShardTerms,
     layout: CandidateLayout,
-    /// The state is boxed, so that this type does not directly contain an atomic (interior mutability).
+    /// What `agree` has prepared for the later calls, and whether one of them has failed during an exchange.
+    /// It is boxed, so that this type does not directly contain an atomic (interior mutability).
     state: Box<ShardState>,
 }
 

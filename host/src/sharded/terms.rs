@@ -108,8 +108,8 @@ fn checked_immediate<M: Memory>(
 }
 
 impl ShardTerms {
-    /// Encodes the terms of a call, and rejects options that sharded calls do not support. The engine must
-    /// have validated the call.
+    /// Encodes the terms of a call, and rejects options that sharded calls do not support. The buffers of the
+    /// call are not checked.
     pub(super) fn from_call<K: Key, M: Memory>(
         call: &Call<'_, '_, K, M>,
         spec: &EnvSpec,
@@ -156,12 +156,14 @@ impl ShardTerms {
         let contract = encode_variant(&Determinism::ALL, &determinism) * 9
             + encode_variant(&TieBreak::ALL, &tie_break) * 3
             + encode_variant(&OutputOrdering::ALL, &ordering);
+        let cluster_width = 1;
+        // The order is that of `TERM_DESCRIPTORS`. The getters below depend on it too.
         Ok(Self([
             encode_variant(&KeyType::ALL, &K::TYPE),
             encode_variant(&Direction::ALL, &call.direction),
             contract,
             PayloadCode::from_payload_out(&call.payload).0,
-            checked_segment_count(*count, 1)? as u32,
+            checked_segment_count(*count, cluster_width)? as u32,
             checked_immediate(ArgumentName::K, &call.k, checked_k)?,
             encode_variant(&NanOrder::ALL, nan_order),
             checked_immediate(ArgumentName::SegmentSize, size, checked_segment_size)?,
@@ -191,8 +193,8 @@ impl ShardTerms {
         self.0[7] as usize
     }
 
-    /// Compares the first `count` terms. For the first one that differs, returns its meaning, its value in
-    /// `other` and its value in `self`, with both values formatted for an error message.
+    /// Compares the first `count` terms. If one differs, returns the first such term, its value in `other`
+    /// and its value in `self`. Both values are formatted for an error message.
     fn first_difference(&self, other: &Self, count: usize) -> Option<(ShardTerm, String, String)> {
         let pairs = TERM_DESCRIPTORS.iter().zip(other.0.iter().zip(&self.0)).take(count);
         let mut differences = pairs.filter(|(_, (theirs, ours))| theirs != ours);
@@ -219,7 +221,7 @@ pub(super) fn exchange_terms(
     local_terms: Result<ShardTerms, Error>,
 ) -> Result<(Vec<ShardTerms>, usize), Error> {
     // Each rank has a slot that holds a validity flag and then its terms. One last word follows the slots,
-    // for the bandwidth-delay product.
+    // for the bandwidth-delay product. A rank leaves the other slots at 0, so the sum gathers all slots.
     const WORDS_PER_RANK: usize = 1 + TERM_COUNT;
     let mut words = vec![0; ranks * WORDS_PER_RANK + 1];
     if let (Ok(terms), Some(slot)) = (&local_terms, words.as_chunks_mut::<WORDS_PER_RANK>().0.get_mut(rank)) {

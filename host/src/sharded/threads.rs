@@ -141,7 +141,7 @@ impl Communicator for Threads {
         }
     }
 
-    /// Returns 256 KiB. Exchanging samples first pays off if it saves more than that.
+    /// Returns 256 KiB. A sharded call exchanges samples first only if that saves more than this many bytes.
     fn bandwidth_delay(&self) -> usize {
         256 << 10
     }

@@ -37,7 +37,7 @@ impl ShardWorkspaceLayout {
         let list_items = segment_count * layout.list_len(layout.rank());
         let sample_count = segment_count * samples.lists as usize * samples.max_per_list as usize;
         Self {
-            count_bytes: aligned_array_bytes(segment_count, 4),
+            count_bytes: aligned_array_bytes(segment_count, size_of::<u32>()),
             list_bytes: aligned_array_bytes(list_items, key_bytes)
                 + aligned_array_bytes(list_items, layout.payload().bytes()),
             sample_bytes: aligned_array_bytes(sample_count, key_bytes),
@@ -84,9 +84,9 @@ impl WorkspaceRegion {
     /// Returns the region as an input of a call. An earlier step on the stream must have written or zeroed
     /// the elements that the call reads.
     pub(super) const fn view<'a, T>(self) -> DeviceView<'a, T> {
-        // SAFETY: the caller of `new` guarantees that the memory is live and not otherwise used. The
-        // workspace is aligned to 16 bytes, and is only split at multiples of the size of the following
-        // region's elements.
+        // SAFETY: the caller of `new` guarantees that the memory is live and not otherwise used, and an
+        // earlier step has initialised the elements that are read. The workspace is aligned to 16 bytes, and
+        // is only split at multiples of the size of the following region's elements.
         unsafe { DeviceView::from_raw(self.address, self.bytes / size_of::<T>()) }
     }
 

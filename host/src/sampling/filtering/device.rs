@@ -22,7 +22,8 @@ impl_device_job! {
 }
 
 impl<K: Logit> Filtering<'_, '_, K, DeviceMemory> {
-    /// Plans the kernel that searches each row for its cutoff, and writes the filtered row.
+    /// Plans the kernel that searches each row for its *cutoff*, the last token that survives the filters,
+    /// and then writes the filtered row.
     fn search_launch(
         &self,
         gpu: &Gpu,
@@ -80,6 +81,7 @@ impl<K: Logit> Filtering<'_, '_, K, DeviceMemory> {
         };
         let eligibility = launch.bind_mask(&self.mask, [rows, length])?;
         let (k, float_parameters) = self.filters.lower(&mut launch, rows)?;
+        // The kernel receives −∞ in the logits' own format. A 16-bit value is in the low half of the word.
         let mut neg_infinity_bytes = [0; 4];
         neg_infinity_bytes[..size_of::<K>()].copy_from_slice(bytemuck::bytes_of(&K::NEG_INFINITY_LOGIT));
         let params = FilterParams {

@@ -1,4 +1,5 @@
-//! Filters logits in host memory: first finds the cutoff of each row, and then writes the filtered rows.
+//! Filters logits in host memory, in two steps. The first finds the *cutoff* of each row, which identifies
+//! the last token that top-k and top-p keep. The second writes the filtered rows.
 
 use super::{Filtering, FilteringShape, InputRows};
 use crate::cpu::{
@@ -87,12 +88,13 @@ impl<K: Logit> Filtering<'_, '_, K, HostMemory> {
         let mut out_rows =
             try_collect_vec(self.out[..output_len].chunks_mut(pitch).map(|out| &mut out[..length]))?;
         let cpu = engine.cpu_engine();
+        // Four tasks per thread balance the load when some rows take longer than others.
         let rows_per_task = rows.div_ceil(4 * cpu.threads());
         cpu.for_each_part(&mut out_rows, (rows * length) as u64, rows_per_task, |first_row, out_rows| {
             for (row, out) in (first_row..).zip(out_rows) {
                 let (rule, cutoff) = cutoffs[row];
-                // If the sorted candidates include every survivor, the input need not be read again. They
-                // do not include the extra tokens that tie with the k-th token.
+                // If the sorted candidates include every survivor, the input need not be read again. With
+                // `keeps_ties` they may not, because they lack the extra tokens that tie with the k-th token.
                 if let Some(SortedCandidates { logits, tokens }) =
                     top_tokens.sorted_candidates(row, rule.k).filter(|_| !rule.keeps_ties || rule.k == 0)
                 {
@@ -141,6 +143,7 @@ impl<K: Logit> Filtering<'_, '_, K, HostMemory> {
         };
         let mut cutoffs = try_collect_vec(settings.iter().enumerate().map(initial_entry))?;
         let cpu = engine.cpu_engine();
+        // Four tasks per thread balance the load when some rows take longer than others.
         let rows_per_task = rows.div_ceil(4 * cpu.threads());
         let first_error = OnceLock::new();
         cpu.for_each_part(&mut cutoffs, (rows * length) as u64, rows_per_task, |first_row, cutoffs| {
@@ -172,8 +175,8 @@ impl<K: Logit> Filtering<'_, '_, K, HostMemory> {
 
 /// Computes the cutoff of `row` from its `k` best logits and tokens. The best logit must be above −∞.
 ///
-/// Top-p is a fraction of `vocabulary_weight` if that is given, and otherwise of the weight of the tokens
-/// that top-k and min-p keep.
+/// A token's *weight* is its probability before normalisation. Top-p is a fraction of `vocabulary_weight` if
+/// that is given, and otherwise of the weight of the tokens that top-k and min-p keep.
 fn cutoff_from_sorted<K: Logit>(
     rule: FilterRule,
     vocabulary_weight: Option<WideSum>,
@@ -202,6 +205,7 @@ fn cutoff_from_sorted<K: Logit>(
         let extra_tie_weight = weight(kth_sort_key).times(extra_ties.clone().count() as u32);
         sort_keys.clone().map(weight).fold(extra_tie_weight, WideSum::plus)
     });
+    // The cutoff is the first token, from best to worst, at which the cumulative weight reaches top-p.
     let limit = rule.sampling.top_p_limit(total_weight);
     let mut cumulative_weight = WideSum::default();
     let reaches_top_p = |sort_key: &u64| {

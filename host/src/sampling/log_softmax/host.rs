@@ -1,4 +1,5 @@
-//! `log_softmax_topk` in host memory.
+//! `log_softmax_topk` in host memory. A selection writes the best tokens, and then the CPU engine's threads
+//! sum the exponentials of each row and write the log-probabilities.
 
 use super::LogSoftmaxTopK;
 use crate::cpu::{try_collect_vec, try_filled_vec};
@@ -61,11 +62,13 @@ impl<K: Logit, I: Index> LogSoftmaxTopK<'_, '_, K, I, HostMemory> {
         let mut outputs = try_collect_vec((0..rows).map(|_| LogSoftmaxRowOutputs::<I>::default()))?;
         engine.run(input.shorten_lifetime().index_selection_call(k, &mut *indices), &SELECTION_SPEC)?;
 
+        // `chunks_mut` rejects a size of 0. If `k` is 0, each chunk is cut to an empty slice below.
         let output_rows = log_probabilities.chunks_mut(k.max(1)).zip(indices.chunks_mut(k.max(1)));
         for (out, (log_probabilities, tokens)) in outputs.iter_mut().zip(output_rows) {
             (out.log_probabilities, out.tokens) = (&mut log_probabilities[..k], &mut tokens[..k]);
         }
         let cpu = engine.cpu_engine();
+        // Four tasks per thread balance the load when some rows take longer than others.
         let rows_per_task = rows.div_ceil(4 * cpu.threads());
         cpu.for_each_part(&mut outputs, (rows * length) as u64, rows_per_task, |first_row, outputs| {
             for (row_index, out) in (first_row..).zip(outputs) {
@@ -78,6 +81,7 @@ impl<K: Logit, I: Index> LogSoftmaxTopK<'_, '_, K, I, HostMemory> {
                         bytemuck::bytes_of_mut(token).fill(u8::MAX);
                     }
                 }
+                // The tokens are sorted, so the first logit is the largest.
                 let max_logit = out.log_probabilities.first().copied();
                 out.log_sum_exp =
                     row.log_softmax(max_logit, temperature.value_for_row(row_index), out.log_probabilities);

@@ -28,8 +28,8 @@ pub(super) struct NcclConfig {
 }
 
 impl NcclConfig {
-    /// The configuration of a non-blocking communicator. The other fields are as in
-    /// `NCCL_CONFIG_INITIALIZER`.
+    /// The configuration of a non-blocking communicator. `size` and `magic` are set as in
+    /// `NCCL_CONFIG_INITIALIZER`, and `version` is NCCL's code for 2.14.0.
     pub(super) const NON_BLOCKING: Self =
         Self { size: size_of::<Self>(), magic: 0xcafe_beef, version: 21_400, blocking: 0 };
 }
@@ -95,8 +95,8 @@ impl NcclFunctions {
         FUNCTIONS.get_or_init(Self::load).as_ref().map_err(|error| error.clone().into())
     }
 
-    /// Converts the result `code` of the NCCL function `call` into a `Result`. [`NCCL_IN_PROGRESS`] counts as
-    /// success.
+    /// Converts the result `code` of the NCCL function named `call` into a `Result`. Both 0 (`ncclSuccess`)
+    /// and [`NCCL_IN_PROGRESS`] count as success.
     pub(super) fn check_result(&self, call: &'static str, code: c_int) -> Result<(), Error> {
         if code == 0 || code == NCCL_IN_PROGRESS {
             return Ok(());

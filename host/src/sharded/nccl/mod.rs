@@ -24,9 +24,9 @@ use library::{NCCL_IN_PROGRESS, NCCL_SUM, NCCL_UINT32, NcclConfig, NcclFunctions
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How long dropping a communicator without a time limit waits for its stream, and then for NCCL to free it.
-/// The time is generous, because the communicator is aborted afterwards, which ruins any call that is still
-/// running.
+/// The timeout for dropping a communicator that has no time limit of its own. It applies to the wait for the
+/// stream, and again to the wait for NCCL to free the communicator. It is generous, because a communicator
+/// whose stream is still busy afterwards is aborted, which ruins any call that is still running.
 const DEFAULT_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// An NCCL unique id, which identifies a group of ranks.
@@ -220,7 +220,8 @@ impl Nccl {
     ) -> Result<(), Error> {
         let (handle, started) = (self.handle()?, Instant::now());
         let has_ended = || {
-            // Check this before NCCL's state. If a failure is what ended the work, the state then shows it.
+            // Call `is_done` before reading NCCL's state. If a failure is what ended the work, the state then
+            // shows it.
             let is_done = is_done()?;
             let mut state = 0;
             // SAFETY: the communicator is alive, and `state` is valid for writes.
@@ -235,7 +236,8 @@ impl Nccl {
             }
         };
         while !has_ended().inspect_err(|_| self.abort())? {
-            // Most waits are shorter than the shortest sleep, so only yield at first.
+            // Most waits are shorter than the shortest sleep, so only yield at first. Later, sleep for a
+            // sixteenth of the time waited so far, which limits how much the polling adds to the wait.
             match started.elapsed() {
                 waited if waited < Duration::from_millis(1) => thread::yield_now(),
                 waited => thread::sleep((waited / 16).min(Duration::from_millis(10))),
@@ -250,6 +252,7 @@ impl Nccl {
     /// communicator has been destroyed, and may also wait for other ranks. If no thread can be started, the
     /// communicator is leaked.
     fn release(&self, free: unsafe extern "C" fn(*mut c_void) -> c_int) {
+        // The `AtomicPtr` only serves to move the raw pointer to the other thread.
         let Ok(handle) = self.handle().map(AtomicPtr::new) else { return };
         self.communicator.store(core::ptr::null_mut(), Relaxed);
         let gpu = self.gpu.clone();
