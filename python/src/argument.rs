@@ -33,6 +33,7 @@ impl<'py> Argument<'py> {
         {
             return Ok(integer);
         }
+        // Let Python convert the value to an integer that fits, or raise the error.
         read(&self.convert_in_python("bits")?)
     }
 
@@ -89,7 +90,8 @@ impl<'py> Argument<'py> {
             .call_method1(function, (self.name, &self.value))
     }
 
-    /// Reads a string, and returns the one of `choices` that has this name according to `name_of`.
+    /// Reads a string, and returns the element of `choices` for which `name_of` returns that string. A value
+    /// that is not a string is converted with `str`.
     pub(crate) fn parse_choice<T: Copy>(&self, choices: &[T], name_of: fn(T) -> &'static str) -> PyResult<T> {
         let text = self.value.cast::<PyString>().cloned().or_else(|_| self.value.str())?;
         let name = self.name;
@@ -100,6 +102,7 @@ impl<'py> Argument<'py> {
         })
     }
 
+    /// Returns a `TypeError` that names the argument's type, and ends with "it must be `required`".
     pub(crate) fn wrong_type_error(&self, required: &str) -> PyErr {
         PyTypeError::new_err(format!("{} is of {}: it must be {required}", self.name, self.value.get_type()))
     }

@@ -47,7 +47,7 @@ pub(crate) struct ImportedArray<'py> {
     pub(crate) address: usize,
     /// The memory from the first element to the last. `None` if it is unaligned or a stride is negative.
     pub(crate) buffer: Option<Buffer>,
-    /// A copy of `buffer` if the array is contiguous in row-major order, and otherwise `None`.
+    /// Equal to `buffer` if the array is contiguous in row-major order, and otherwise `None`.
     pub(crate) contiguous_buffer: Option<Buffer>,
     /// The DLPack tensor that keeps the memory alive, if the array was exported in a capsule. Otherwise
     /// `object` keeps the memory alive.
@@ -129,7 +129,8 @@ impl<'py> ImportedArray<'py> {
             .filter(|&pitch| pitch >= self.shape[last] && self.merged_stride(last..=last) == Some(1))
     }
 
-    /// See [`StridedView::merged_stride`].
+    /// Returns the stride of the dimensions `dims` when they are flattened into one. See
+    /// [`StridedView::merged_stride`].
     pub(crate) fn merged_stride(&self, dims: impl DoubleEndedIterator<Item = usize>) -> Option<usize> {
         merged_stride(&self.shape, &self.strides, dims)
     }
@@ -166,6 +167,10 @@ impl<'a> StridedView<'a> {
 
     /// Treats the dimensions `dims`, outermost first, as one flattened dimension, and returns its stride.
     /// Returns `None` if its elements are not evenly spaced, or if a stride is negative.
+    ///
+    /// For example, two dimensions with the shape `[2, 3]` have the merged stride 5 if their strides are
+    /// `[15, 5]`, and none if they are `[16, 5]`. The result is 1 if the array is empty, or if the flattened
+    /// dimension has only one element.
     pub(crate) fn merged_stride(&self, dims: impl DoubleEndedIterator<Item = usize>) -> Option<usize> {
         merged_stride(self.shape, self.strides, dims)
     }
@@ -206,8 +211,8 @@ fn buffer_and_contiguity(
     }
     let size = dtype::size(dtype);
     let (len, is_contiguous) = element_span(shape, strides)?;
-    // CuPy converts byte strides to elements with an unsigned division, so a negative stride arrives as a
-    // huge positive one.
+    // Reject a span of more than `isize::MAX` bytes. CuPy converts byte strides to elements with an unsigned
+    // division, so a negative stride arrives as a huge positive one.
     isize::try_from(len.checked_mul(size)?).ok()?;
     address.is_multiple_of(size).then_some((Buffer { address, len, dtype }, is_contiguous))
 }

@@ -23,6 +23,7 @@ impl Buffer {
     /// Returns a placeholder of the same dtype that is long enough for any call. Its memory must never be
     /// accessed, so it is only for loading kernels.
     pub(crate) const fn unbounded(self) -> Self {
+        // The shift leaves room to convert the length to bytes without an overflow.
         Self { len: usize::MAX >> 16, ..self }
     }
 
@@ -33,7 +34,8 @@ impl Buffer {
         Self { address, len: self.len - elements, ..self }
     }
 
-    /// Borrows a buffer of integers for the library's [`partial_checks`](cluster_topk::partial_checks).
+    /// Borrows a buffer of integers for the library's [`partial_checks`](cluster_topk::partial_checks), which
+    /// validate arguments without running a call. Panics if the dtype is not an integer type.
     ///
     /// # Safety
     ///
@@ -55,9 +57,9 @@ pub(crate) trait BorrowableMemory: Memory {
     ///
     /// # Safety
     ///
-    /// The buffer must be in this kind of memory, and its elements must be valid as `T`s of the same size. It
-    /// must not be freed or written until the work that uses the borrow has finished, which on a GPU includes
-    /// the enqueued kernels.
+    /// The buffer must be in this kind of memory. `T` must have the size of the buffer's dtype, and every
+    /// element must be a valid `T`. The buffer must not be freed or written until the work that uses the
+    /// borrow has finished, which on a GPU includes the enqueued kernels.
     unsafe fn borrow_input<'a, T: Copy + 'a>(buffer: Buffer) -> BorrowedInput<'a, T, Self>;
 
     /// Borrows `buffer` for writing.

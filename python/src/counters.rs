@@ -1,5 +1,8 @@
-//! Provides [`Counters`] to calls with row lengths, so that a divided launch need not clear its workspace
-//! first.
+//! Provides [`Counters`] to GPU calls with row lengths.
+//!
+//! Such a call may use a *divided launch*, which gives longer rows more blocks, and needs zeroed counters in
+//! device memory. By default the counters are in the workspace, and are cleared before every call.
+//! [`Counters`] stay ready between calls, which saves that memset.
 //!
 //! Each stream has one set of counters for its eager calls. Each graph capture gets another set, because
 //! graphs may run concurrently. When a graph is destroyed, its counters are reused.
@@ -48,6 +51,7 @@ pub(crate) fn engine_with_counters(gpu: &Gpu, device: Device, stream: usize) -> 
         // If the driver fails here, the call itself will fail too, and report the error.
         let Ok(capture) = current_capture(gpu) else { return Ok(gpu.clone()) };
         let mut pools = POOLS.lock().unwrap_or_else(PoisonError::into_inner);
+        // Reclaim the counters of destroyed graphs.
         for (device, key) in DESTROYED_CAPTURES.lock().unwrap_or_else(PoisonError::into_inner).drain(..) {
             let CounterPool { in_use, spare } = pools.entry(device).or_default();
             spare.extend(in_use.remove(&key));
@@ -55,6 +59,7 @@ pub(crate) fn engine_with_counters(gpu: &Gpu, device: Device, stream: usize) -> 
         let CounterPool { in_use, spare } = pools.entry(device).or_default();
         let key = (stream, capture.map(|capture| capture.id));
         let is_new = !in_use.contains_key(&key);
+        // Outside a capture, top up the spares. A new stream needs one more, which it takes below.
         while capture.is_none() && spare.len() < SPARES_PER_DEVICE + usize::from(is_new) {
             // Tolerate a failure, because the framework's caching allocator may hold all device memory.
             let Ok(counters) = Counters::new(gpu) else { break };
@@ -62,6 +67,7 @@ pub(crate) fn engine_with_counters(gpu: &Gpu, device: Device, stream: usize) -> 
         }
         let on_destroyed =
             move || DESTROYED_CAPTURES.lock().unwrap_or_else(PoisonError::into_inner).push((device, key));
+        // A new stream or capture takes a spare. A capture must first arrange to return it with its graph.
         // SAFETY: the capture is still in progress, because this thread is making a call on the captured
         // stream.
         if is_new && capture.is_none_or(|capture| unsafe { capture.on_graph_destroyed(on_destroyed) }.is_ok())

@@ -68,6 +68,7 @@ pub(crate) const fn name(dtype: KeyType) -> &'static str {
 /// Lists the `allowed` dtypes for an error message, for example "float32, float16 or bfloat16".
 pub(crate) fn describe_allowed(allowed: &[KeyType]) -> String {
     let excluded_integers: Vec<_> = INTEGER_DTYPES.iter().filter(|dtype| !allowed.contains(dtype)).collect();
+    // Summarise the integer dtypes in one phrase, if at most one of them is excluded.
     let integers = match excluded_integers[..] {
         [] => Some("an integer dtype".to_owned()),
         [&only] => Some(format!("an integer dtype other than {}", name(only))),

@@ -1,4 +1,7 @@
-//! The CPU and GPU engines, which are cached between calls.
+//! The CPU and GPU engines, which are cached between calls, and helpers for the thread's CUDA context.
+//!
+//! There is one CPU engine, and a GPU engine for each stream that a framework has used. A call gets its
+//! engine from [`Engine::for_call`], and wraps its GPU work in [`with_context_restored`].
 
 use crate::argument::{Argument, Object};
 use crate::array::Device;
@@ -44,6 +47,8 @@ impl CachedGpu {
     }
 }
 
+/// The CPU engine, which is created on first use. It is leaked, so that [`forget_threads`] can discard it
+/// without dropping its thread pool.
 static CPU_ENGINE: Mutex<Option<&'static Cpu>> = Mutex::new(None);
 
 /// Whether GPU calls use programmatic dependent launch. See [`set_dependent_launches`].
@@ -85,7 +90,8 @@ impl Engine {
                     return Ok(Self::Cpu(cpu));
                 }
                 // Create a private thread pool, because rayon's global pool cannot be replaced after a fork.
-                // If no pool can be started, use only the calling thread.
+                // The count 0 means one thread per core. If no pool can be started, use only the calling
+                // thread.
                 let cpu = py.detach(|| Cpu::with_threads(0).or_else(|_| Cpu::with_threads(1)));
                 let cpu = cpu.map_err(to_py_err)?;
                 Ok(Self::Cpu(lock_cpu_engine(py).get_or_insert_with(|| Box::leak(cpu.into()))))
@@ -158,7 +164,7 @@ pub(crate) fn apply_tuning_table(table: &Table) {
     }
 }
 
-/// `CU_STREAM_LEGACY`, which like 0 stands for the default stream.
+/// The value of `CU_STREAM_LEGACY`. Like the handle 0, it stands for the default stream.
 const LEGACY_STREAM_HANDLE: usize = 1;
 
 /// Returns whether the engine's stream handle currently refers to a stream outside the device's primary
@@ -180,6 +186,7 @@ fn is_stream_in_other_context(gpu: &Gpu) -> bool {
         let status = unsafe { sys::cuStreamGetCtx(stream, &raw mut context) };
         return status.result().is_ok() && context != primary.cu_ctx();
     }
+    // The default stream: check whether another context of the same device is current.
     matches!(result::ctx::get_current(), Ok(Some(current)) if current != primary.cu_ctx())
         // SAFETY: `device` is a valid output location.
         && unsafe { sys::cuCtxGetDevice(&raw mut device) }.result().is_ok()
@@ -223,10 +230,12 @@ pub(crate) fn forget_threads(py: Python<'_>) {
 }
 
 /// Runs `call`, and then restores the thread's CUDA context. A GPU engine makes its own context current,
-/// which would change the framework's current device.
+/// which would change the framework's current device. Returns [`Error::NoDriver`] without running `call` if
+/// the CUDA driver cannot be loaded.
 ///
-/// A thread that had no context keeps the context of GPU 0, as it would after one of the framework's own
-/// kernels. The context of any other GPU is removed, because it would change the current device.
+/// If the thread had no context before, and `call` leaves that of GPU 0 current, it stays current, as it
+/// would after one of the framework's own kernels. The context of any other GPU is removed, because it would
+/// change the current device.
 pub(crate) fn with_context_restored<T>(call: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
     // SAFETY: this only opens the driver's shared library, which runs nothing but that library's
     // initialisers.

@@ -1,5 +1,9 @@
-//! DLPack's C exchange API. We do not use dlpark's wrapper, because it queries the stream for every array,
-//! which is measurably slower.
+//! DLPack's C exchange API: a table of C functions through which a framework describes its arrays and reports
+//! its current stream, without creating a capsule for each array. [`Framework`](crate::framework::Framework)
+//! uses it for torch.
+//!
+//! We do not use the wrapper in the `dlpark` crate, because it queries the stream for every array, which is
+//! measurably slower.
 
 use dlpark::ffi::{DLDevice, DLPACK_MAJOR_VERSION, DLPackExchangeAPI, DLPackExchangeAPIHeader, DLTensor};
 use pyo3::exceptions::PyBufferError;

@@ -22,7 +22,8 @@ use pyo3::intern;
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyString, PyTuple};
 
-/// The name in error messages of an array that was allocated during the call.
+/// The name in error messages of an array that was allocated during the call. An array with this name also
+/// skips the check of its storage.
 const NEW_ARRAY_NAME: &str = "a new array";
 
 /// The framework, device and stream of one call.
@@ -88,11 +89,12 @@ impl<'py> ArrayImporter<'py> {
         allowed: &[KeyType],
     ) -> PyResult<Array<'py>> {
         // Avoid `isinstance`, which trusts the `__class__` attribute. A mock object can fake that attribute.
-        let (given, required) = (object.get_type(), &self.array_class);
-        if !given.is(required) {
-            if !given.is_subclass(required)? {
-                return Err(PyTypeError::new_err(format!("{name} is of {given}: it must be of {required}")));
+        let (class, required) = (object.get_type(), &self.array_class);
+        if !class.is(required) {
+            if !class.is_subclass(required)? {
+                return Err(PyTypeError::new_err(format!("{name} is of {class}: it must be of {required}")));
             }
+            // An instance of a subclass may only wrap the array that has the memory.
             let inner = self.adapter.call_method1(intern!(object.py(), "unwrapped"), (name, object))?;
             if !inner.is(object) {
                 return self.import_without_storage_check(name, &inner, allowed);
@@ -113,6 +115,8 @@ impl<'py> ArrayImporter<'py> {
                 ImportedArray::new(name, object, unsafe { TensorRef::from_raw(&tensor) }, allowed)
             }
             ExportMethod::Capsule(export) => {
+                // A framework may refuse to export a read-only array in the usual way, so try a second way
+                // too.
                 let (capsule, is_read_only) = match export.call1((object,)) {
                     Ok(capsule) => (capsule, false),
                     Err(error) => match self.adapter.call_method1("export_read_only", (object,)) {
@@ -211,10 +215,10 @@ impl<'py> Framework<'py> {
     }
 
     /// Converts one of the framework's dtype objects to a [`KeyType`], which must be one of `allowed`.
-    pub(crate) fn parse_dtype(&self, given: Argument<'py>, allowed: &[KeyType]) -> PyResult<KeyType> {
-        let name = self.call_adapter(intern!(self.py(), "dtype_name"), (&given.value,));
-        let value = name.map_err(|_| given.wrong_type_error("a dtype of the framework of the arrays"))?;
-        Argument { value, ..given }.parse_choice(allowed, dtype::name)
+    pub(crate) fn parse_dtype(&self, argument: Argument<'py>, allowed: &[KeyType]) -> PyResult<KeyType> {
+        let name = self.call_adapter(intern!(self.py(), "dtype_name"), (&argument.value,));
+        let value = name.map_err(|_| argument.wrong_type_error("a dtype of the framework of the arrays"))?;
+        Argument { value, ..argument }.parse_choice(allowed, dtype::name)
     }
 
     /// Returns a contiguous copy of `array`, converted to the dtype `to`.
@@ -249,8 +253,9 @@ impl<'py> Framework<'py> {
         .extract()
     }
 
-    /// Returns an array with the position of each row's first key in a strided view. `dimensions` has the
-    /// `(count, pitch)` of each batch dimension, innermost first.
+    /// Returns a new array with the position of each row's first key in a strided view. `dimensions` has the
+    /// `(count, pitch)` of each batch dimension, innermost first. The positions have the same unit as those
+    /// pitches.
     pub(crate) fn row_starts(&self, dimensions: &[(usize, usize)], dtype: KeyType) -> PyResult<Array<'py>> {
         let starts = self.call_adapter(
             intern!(self.py(), "row_starts"),
@@ -298,7 +303,8 @@ impl<'py> Framework<'py> {
     /// Converts a mask to packed 32-bit words, with `mask_words` in `_arguments/masks.py`. Booleans are
     /// packed. A mask that is already packed is checked for its width, and returned unchanged.
     ///
-    /// If rows share words, the result is an `Overlapping` tuple instead of an array.
+    /// If the rows of the packed mask overlap in one flat array of words, the result is an `Overlapping`
+    /// tuple from `_arguments/shifted.py` instead of an array.
     pub(crate) fn mask_words(
         &self,
         mask: &Object<'py>,
@@ -311,7 +317,8 @@ impl<'py> Framework<'py> {
         )
     }
 
-    /// Returns `mask` as bytes if it is a boolean array on a GPU, after checking that it fits keys of this `shape`.
+    /// Returns a uint8 view of `mask` if it is a boolean array on a GPU, and otherwise `None`. A boolean
+    /// array is first checked to fit keys of this `shape`, with rows along `dim`.
     pub(crate) fn mask_bytes(
         &self,
         mask: &Object<'py>,
@@ -322,14 +329,14 @@ impl<'py> Framework<'py> {
         Ok((!bytes.is_none()).then_some(bytes))
     }
 
-    /// Returns the array for a boolean result: `given` if the caller has passed one, and otherwise a new
+    /// Returns the array for a boolean result: `provided` if the caller has passed one, and otherwise a new
     /// array.
     pub(crate) fn boolean_output(
         &self,
-        given: Option<Argument<'py>>,
+        provided: Option<Argument<'py>>,
         shape: &[usize],
     ) -> PyResult<Argument<'py>> {
-        match given {
+        match provided {
             Some(out) if out.value.is_instance(&self.importer.array_class)? => Ok(out),
             Some(out) => Err(out.wrong_type_error(&format!("of {}", self.importer.array_class))),
             None => {
@@ -356,7 +363,8 @@ impl<'py> Framework<'py> {
         let py = self.py();
         let lengths = PyTuple::new(py, shape)?;
         let object = match (fill, self.device, &self.importer.export_method) {
-            // Such a framework may have a faster way to allocate, which needs explicit strides and a device.
+            // A framework with the exchange API may have a faster way to allocate, which needs explicit
+            // strides and a device.
             (None, device, ExportMethod::ExchangeApi(_)) => {
                 let stride = |dim: usize| {
                     shape[dim + 1..]
@@ -431,6 +439,7 @@ impl<'py> Framework<'py> {
         self.import(array.name, self.call_adapter(intern!(py, "strided"), arguments)?, &[array.dtype])
     }
 
+    /// Copies the elements of `from` into `to`, which must have the same shape.
     pub(crate) fn assign(&self, to: &Array<'py>, from: &Array<'py>) -> PyResult<()> {
         self.call_adapter(intern!(self.py(), "assign"), (&to.object, &from.object)).map(drop)
     }

@@ -90,6 +90,8 @@ impl GraphCapture {
             let release = unsafe { Box::from_raw(release.cast::<F>()) };
             release();
         }
+        // CUDA ties the callback to a reference-counted *user object*, and runs it when the count reaches 0.
+        // The object is created with one reference, which is then moved to the graph.
         let create_flags = sys::CUuserObject_flags::CU_USER_OBJECT_NO_DESTRUCTOR_SYNC as u32;
         let retain_flags = sys::CUuserObjectRetain_flags::CU_GRAPH_USER_OBJECT_MOVE as u32;
         let (release, mut object) = (Box::into_raw(Box::new(release)).cast(), ptr::null_mut());

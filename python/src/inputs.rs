@@ -1,5 +1,8 @@
 //! The input arrays of a call other than its keys, such as lengths, masks and page tables. They are converted
 //! or copied if necessary, and kept alive until the call has been made.
+//!
+//! [`CallInputs`] imports the arrays and owns them. It returns untyped [`Buffer`]s, or a [`RowTable`] for a
+//! mask or a page table.
 
 use crate::argument::{Argument, Object};
 use crate::array::{Array, Device, Dims};
@@ -46,11 +49,13 @@ impl DtypeRule {
         engine_readable: &[KeyType::I64],
         convert_to: KeyType::I64,
     };
-    /// Positions in an array. The engine reads only three dtypes, because each one is compiled for every key
-    /// type. uint64 is one of them, because converting it to int64 could wrap around.
+    /// Positions in an array. The engine reads only three dtypes, because the code for each one is compiled
+    /// for every key type. uint64 is among them, because converting it to int64 could wrap around.
     pub(crate) const OFFSETS: Self =
         Self { engine_readable: &[KeyType::I64, KeyType::I32, KeyType::U64], ..Self::INTEGERS };
+    /// Indices or ids, with one of the dtypes that a selection can return.
     pub(crate) const INDICES: Self = Self { accepted: dtype::INDEX_DTYPES, ..Self::INTEGERS };
+    /// Numbers of any dtype, which are converted to float32.
     pub(crate) const FLOAT32: Self =
         Self { accepted: &KeyType::ALL, engine_readable: &[KeyType::F32], convert_to: KeyType::F32 };
 }
@@ -82,7 +87,8 @@ impl MaskedKeys<'_, '_> {
     }
 }
 
-/// A mask or a page table: a two-dimensional array with one row for each row of keys, unless rows are shared.
+/// A mask or a page table, which is a two-dimensional array. Each row of keys uses the table row with the
+/// same index, unless there is a `row_map`, or all rows of keys share one table row.
 #[derive(Clone, Copy)]
 pub(crate) struct RowTable {
     elements: Buffer,
@@ -100,7 +106,7 @@ impl RowTable {
         Self { elements: self.elements.unbounded(), row_map: self.row_map.map(Buffer::unbounded), ..self }
     }
 
-    /// Returns the table for the rows of keys that follow the first `rows`.
+    /// Returns the table for a call that omits the first `rows` rows of keys.
     pub(crate) fn skip_rows(self, rows: usize) -> Self {
         match self.row_map {
             Some(map) => Self { row_map: Some(map.skip(rows)), ..self },
@@ -112,7 +118,8 @@ impl RowTable {
         self.width
     }
 
-    /// Returns the number of keys that one row of this mask has bits for.
+    /// Returns the number of keys that one row of this mask has bits for, but at most the library's maximum
+    /// row length.
     pub(crate) fn max_masked_keys(self) -> usize {
         self.width.saturating_mul(32).min(LIMIT as usize)
     }
@@ -128,6 +135,7 @@ impl RowTable {
     /// # Safety
     ///
     /// The table's elements and its row map must meet the conditions of [`BorrowableMemory::borrow_input`].
+    /// The elements must be 32-bit words, as they are in a table from [`CallInputs::import_mask`].
     pub(crate) unsafe fn as_mask<'a, M: BorrowableMemory>(self) -> Mask<'a, M> {
         // SAFETY: the caller guarantees that the words stay readable in `M`. int32 words can be read as
         // `u32`.
@@ -158,8 +166,9 @@ impl RowTable {
     }
 }
 
-/// Lowers an argument such as `k` or the row length to the library's form. If `per_row` is given, it has one
-/// value of at most `max` for each row. Otherwise every row gets the value `max`.
+/// Converts an argument such as `k` or the row length to a [`LoweredArg`], which has the same Rust type
+/// whether it holds a scalar or an array of any integer dtype. If `per_row` is given, it has one value of at
+/// most `max` for each row. Otherwise every row gets the value `max`.
 ///
 /// # Safety
 ///
@@ -205,8 +214,8 @@ fn is_list_or_tuple(object: &Object<'_>) -> bool {
 
 /// Reads a list or tuple of exactly `count` Python `int`s, or returns `None` for anything else.
 ///
-/// This avoids creating an array, which for a short list takes a framework longer than a small call on the
-/// CPU.
+/// This avoids creating an array. For a short list, a framework takes longer to create one than a small
+/// selection takes on the CPU.
 fn extract_int_list(list: &Object<'_>, count: usize) -> Option<Vec<i64>> {
     if !is_list_or_tuple(list) || list.len().ok()? != count {
         return None;
@@ -331,7 +340,8 @@ impl<'f, 'py> CallInputs<'f, 'py> {
         Ok((self.convert_for_engine(array, dtypes)?, is_shared))
     }
 
-    /// Imports a mask and its optional row map, and packs the mask if it consists of booleans.
+    /// Imports a mask, and packs it if it consists of booleans. The optional `row_map` says which row of the
+    /// mask each row of keys uses.
     pub(crate) fn import_mask(
         &mut self,
         (mask, row_map): (Argument<'py>, Option<Argument<'py>>),
@@ -378,8 +388,9 @@ impl<'f, 'py> CallInputs<'f, 'py> {
         Ok((width == needed || keys.has_row_starts()?).then_some(words))
     }
 
-    /// Imports the `Overlapping` mask of `_arguments/shifted.py`, in which a row may begin at any word. It
-    /// becomes a table with a pitch of one word, and `first_words` becomes its row map.
+    /// Imports the `Overlapping` mask of `_arguments/shifted.py`, in which row `i` consists of the `width`
+    /// words from `words[first_words[i]]` on. It becomes a table with a pitch of one word, so that table row
+    /// `j` begins at word `j`, and `first_words` can serve as the row map.
     fn import_overlapping_mask(
         &mut self,
         (words, first_words, width): (Object<'py>, Object<'py>, usize),
@@ -391,13 +402,15 @@ impl<'f, 'py> CallInputs<'f, 'py> {
         Ok(RowTable { elements, width, pitch: Some(1), row_map: Some(row_map) })
     }
 
+    /// Imports a page table. The optional `row_map` says which row of the table each row of keys uses.
     pub(crate) fn import_page_table(
         &mut self,
         (table, row_map): (Argument<'py>, Option<Argument<'py>>),
         batch_shape: &[usize],
     ) -> PyResult<RowTable> {
         let table = self.import_array_or_list(&table, DtypeRule::INTEGERS)?;
-        let row_map = self.import_row_map(&table, false, row_map, batch_shape)?;
+        let is_shared = false;
+        let row_map = self.import_row_map(&table, is_shared, row_map, batch_shape)?;
         let width = table.shape.last().copied().unwrap_or(1);
         Ok(RowTable { elements: self.keep_contiguous(table)?, width, pitch: Some(width), row_map })
     }

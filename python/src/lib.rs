@@ -16,7 +16,7 @@
 //! | `framework` | importing, allocating and copying the arrays of torch, NumPy or CuPy |
 //! | `engine` | the cached CPU and GPU engines |
 //! | `limits` | the limits on the SMs of a grid kernel and on the width of a cluster |
-//! | `counters` | the zeroed counters that divided launches use, for each stream and graph |
+//! | `counters` | the zeroed device counters for calls with row lengths, for each stream and graph |
 //! | `graph_capture` | keeping resources alive as long as a CUDA graph |
 //! | `array`, `dtype` | an imported array; the types of its elements |
 //! | `exchange` | DLPack's C exchange API, through which torch describes its tensors and its current stream |
@@ -27,9 +27,16 @@
 //! | `error` | converting the library's errors and panics to Python exceptions |
 //! | `messages` | the library's error messages, reworded for Python users |
 //!
-//! A *batch shape* is the shape of an array without the dimension along which a call selects, so it has one
-//! element per row. An `adapter` parameter is the Python object that implements `_frameworks/base.py` for the
-//! call's arrays.
+//! The comments use these terms, in addition to those in the repository's `docs/design.md`:
+//!
+//! * The *library* is the Rust crate `cluster_topk`. An *engine* is its `Cpu` or `Gpu`, which runs the calls.
+//! * A *framework* is the Python package that owns a call's arrays: torch, NumPy or CuPy. An `adapter`
+//!   parameter is the Python object that implements `_frameworks/base.py` for that framework.
+//! * To *import* an array is to read its address, dtype and layout through DLPack.
+//! * A *batch shape* is the shape of an array without the dimension along which a call selects, so it has one
+//!   element per row.
+//! * The *pitch* of an array is the distance in elements from one row to the next.
+//! * A *contract* is the set of guarantees that a call requires: its determinism, tie-break and output order.
 
 mod argument;
 mod array;

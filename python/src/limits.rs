@@ -1,7 +1,8 @@
-//! The process-wide limits on how much of a GPU a launch may need at once: the fraction of the SMs for a grid
-//! kernel, and the width of a cluster.
+//! The process-wide limits on how much of a GPU a launch may need at once. One is the fraction of the SMs
+//! that a *grid kernel* may use, whose blocks wait for each other and so must all run at the same time. The
+//! other is the number of blocks in a cluster.
 //!
-//! There is no lock, because torch's and XLA's threads read the limits without the GIL, and a fork may come
+//! There is no mutex, because torch's and XLA's threads read the limits without the GIL, and a fork may come
 //! at any time.
 
 use crate::argument::{Argument, Object};
@@ -56,14 +57,15 @@ impl LaunchLimits {
     }
 }
 
-/// A value, encoded in 64 bits, that comes from a setter function, or else from an environment variable, or
-/// else is the default.
+/// One limit, encoded in 64 bits. The value from its Python setter function takes precedence over its
+/// environment variable, which takes precedence over the default.
 struct LimitSetting {
     env_var: &'static str,
     /// What the error message says that the variable must be.
     requirement: &'static str,
     parse: fn(&str) -> Option<u64>,
     default: u64,
+    /// The value from the Python setter function, or [`NOT_SET`](Self::NOT_SET).
     from_setter: AtomicU64,
     /// The variable is read on first use, so that a bad value cannot fail an import.
     from_env_var: OnceLock<Result<u64, InvalidEnvVar>>,
@@ -98,12 +100,13 @@ impl LimitSetting {
             .ok_or_else(|| InvalidEnvVar(format!("{env_var} is '{text}': it must be {requirement}")))
     }
 
-    /// Stores the setter's value, and returns its previous one.
+    /// Stores the value from the Python setter function, and returns the previous one. `None` means that the
+    /// environment variable or the default applies.
     fn replace(&self, py: Python<'_>, value: Option<u64>) -> Option<u64> {
         let previous = self.from_setter.swap(value.unwrap_or(Self::NOT_SET), Ordering::Relaxed);
         let previous = (previous != Self::NOT_SET).then_some(previous);
         if previous != value {
-            // Under another limit, the prepared calls may need other kernels.
+            // The calls whose kernels were loaded in advance may need other kernels under the new limit.
             topk::repeat_preparations(py);
         }
         previous
@@ -120,14 +123,15 @@ impl From<InvalidEnvVar> for PyErr {
     }
 }
 
-/// For the callers without the GIL, which pass the library's errors on.
+/// The torch and XLA kernels run without the GIL, so they report the library's errors instead of Python's.
 impl From<InvalidEnvVar> for Error {
     fn from(InvalidEnvVar(reason): InvalidEnvVar) -> Self {
         Self::Unsupported { reason }
     }
 }
 
-/// Implements the public function of the same name.
+/// Implements `cluster_topk.set_cooperative_share`, which sets the fraction of the SMs for grid kernels.
+/// Returns the previous setting.
 #[pyfunction]
 pub(crate) fn set_cooperative_share(py: Python<'_>, share: Option<Object<'_>>) -> PyResult<Option<f64>> {
     let encode = |share| {
@@ -138,7 +142,7 @@ pub(crate) fn set_cooperative_share(py: Python<'_>, share: Option<Object<'_>>) -
     Ok(SM_FRACTION.replace(py, share.map(encode).transpose()?).map(f64::from_bits))
 }
 
-/// Implements the public function of the same name.
+/// Implements `cluster_topk.set_max_cluster_width`. Returns the previous setting.
 #[pyfunction]
 pub(crate) fn set_max_cluster_width(py: Python<'_>, width: Option<Object<'_>>) -> PyResult<Option<u64>> {
     let encode = |width| {

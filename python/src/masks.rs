@@ -30,7 +30,8 @@ pub(crate) fn pack_mask<'py>(adapter: &Object<'py>, bytes: &Object<'py>) -> PyRe
     })
 }
 
-/// Packs rows of `length` one-byte booleans into `words`. Each row starts a new word.
+/// Packs rows of `length` one-byte booleans into `words`. Each row starts a new word, and key `i` of a row is
+/// bit `i % 32` of its word `i / 32`.
 pub(crate) fn pack_on_cpu(bytes: &[u8], length: usize, words: &mut [u32]) {
     dispatch!(Level::new(), simd => pack_rows(simd, bytes, length, words));
 }
@@ -40,6 +41,7 @@ fn pack_rows<S: Simd>(simd: S, bytes: &[u8], length: usize, words: &mut [u32]) {
     for (row, words) in bytes.chunks(length).zip(words.chunks_mut(length.div_ceil(32))) {
         let (full_chunks, tail) = row.as_chunks::<32>();
         for (word, bytes) in words.iter_mut().zip(full_chunks) {
+            // The comparison sets a bit for each zero byte, so invert the result.
             *word = !u8x32::from_slice(simd, bytes).simd_eq(0).to_bitmask() as u32;
         }
         if let Some(last) = words.get_mut(full_chunks.len()) {
@@ -98,9 +100,9 @@ pub(crate) fn pack_mask_on_gpu<'py>(
     })
 }
 
-/// Returns the memory and layout of `array`, if its batch dimensions can be merged into two, which is all
-/// that the kernel supports. That is always possible for a contiguous array with any one dimension moved to
-/// the end.
+/// Returns the memory and layout of `array`, or `None` if the kernel cannot read it in place. The kernel
+/// takes two batch dimensions, so this looks for a split of the array's batch dimensions into two evenly
+/// spaced parts. A contiguous array always has one, even after any one dimension has been moved to the end.
 fn boolean_rows(array: &Array<'_>) -> Option<(Buffer, BooleanRows)> {
     let (buffer, last) = (array.buffer?, array.shape.len() - 1);
     (0..=last).rev().find_map(|split| {

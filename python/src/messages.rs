@@ -17,7 +17,8 @@ impl<'a> RowLabels<'a> {
         Self { shape, are_lengths_given: false }
     }
 
-    /// Converts the library's flat, row-major segment number to an index for each batch dimension.
+    /// Converts a *segment*, the library's flat row-major number of a row, to an index for each batch
+    /// dimension.
     fn unravel_index(self, mut segment: usize) -> Vec<usize> {
         let mut indices = vec![0; self.shape.len()];
         for (index, &length) in indices.iter_mut().zip(self.shape).rev() {

@@ -1,5 +1,8 @@
 //! One output of a call: the array that is returned, and the buffer that the engine writes. If the engine
 //! cannot write the array directly, it writes a temporary array, which is copied afterwards.
+//!
+//! A call first creates a [`PreparedOutput`] from an [`OutputTarget`]. It then runs the engine on that
+//! output's buffer, and gets the array from [`PreparedOutput::finish`].
 
 use crate::argument::Object;
 use crate::array::Array;
@@ -24,7 +27,7 @@ pub(crate) const fn provided_array<'t, 'py>(target: &'t Option<OutputTarget<'py>
 }
 
 /// Returns the row pitch of `targets`, if all of them are slices of wider arrays and have the same pitch. The
-/// engine can then write them in place.
+/// engine can then write them in place. Targets that are `None` are ignored.
 ///
 /// The engine borrows the gaps between the rows too. This function therefore returns `None` if a target's
 /// memory, including its gaps, overlaps another target, one of `other_outputs`, an input or the keys.
@@ -56,7 +59,8 @@ pub(crate) fn common_pitch<'py>(
 #[derive(Clone, Copy)]
 pub(crate) struct OutputLayout<'a> {
     pub(crate) shape: &'a [usize],
-    /// `(dim, written_shape)` if the engine writes the result's dimension `dim` as the last dimension.
+    /// `(dim, written_shape)` if the engine writes an array of `written_shape`, which is the result with its
+    /// dimension `dim` moved to the end.
     pub(crate) moved_dim: Option<(usize, &'a [usize])>,
     /// The [`common_pitch`] of this result and the call's other results, if they have one.
     pub(crate) pitch: Option<usize>,
@@ -106,6 +110,7 @@ impl<'py> PreparedOutput<'py> {
         }
         let is_usable =
             |buffer: &Buffer| buffer.dtype == dtype && !keys.overlaps(*buffer) && !inputs.overlaps(*buffer);
+        // With a pitch, `common_pitch` has already checked for overlaps.
         let direct_buffer =
             if pitch.is_some() { array.buffer } else { array.contiguous_buffer.filter(is_usable) };
         // Never prefill the caller's array, because a call that fails must leave it unchanged.

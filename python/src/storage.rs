@@ -54,6 +54,8 @@ impl Storages {
         Err(PyBufferError::new_err(text))
     }
 
+    /// Reads the extent of the tensor's storage through torch's C interface if possible, and otherwise
+    /// through the tensor's methods.
     fn storage_of(&self, tensor: &Object<'_>) -> PyResult<StorageExtent> {
         if let Some(storage) =
             self.torch.and_then(|torch| Tensor::from_pyobject(torch, tensor)?.storage().ok())

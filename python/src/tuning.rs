@@ -1,4 +1,9 @@
 //! The tuning table that the GPU engines use, and the interface to the Python tuner in `_tuning`.
+//!
+//! A *tuning table* records which kernel variant was measured to be fastest for each class of calls, and
+//! overrides the planner's estimate. While a Python `Tuner` is active on a thread, that thread's GPU
+//! selections can be timed with each variant. The resulting [`Report`]s are added to the table by
+//! [`follow_table`].
 
 use crate::argument::Object;
 use crate::error::catch_panic;
@@ -147,7 +152,7 @@ impl<'py> Tuner<'py> {
         }))
     }
 
-    /// Passes a report to the tuner. A call that selects nothing has no trials, and its report is dropped.
+    /// Passes a report to the tuner, unless it lists no variant, as for a call that selects nothing.
     pub(crate) fn record_report(&self, status: Status, report: tuning::Report) -> PyResult<()> {
         if !report.trials().is_empty() {
             self.0.call_method1("keep", (status, Report(report)))?;
@@ -156,7 +161,8 @@ impl<'py> Tuner<'py> {
     }
 }
 
-/// The Python form of [`tuning::TuningStatus`], which documents the fields.
+/// How the tuning table applies to one call. This is the Python form of [`tuning::TuningStatus`], which
+/// documents the fields.
 #[pyclass(frozen, get_all)]
 #[derive(Clone)]
 pub(crate) struct Status {
@@ -177,7 +183,7 @@ impl From<tuning::TuningStatus> for Status {
     }
 }
 
-/// The Python form of [`tuning::Report`].
+/// The measurements from tuning one call. This is the Python form of [`tuning::Report`].
 #[pyclass(frozen)]
 pub(crate) struct Report(tuning::Report);
 

@@ -77,7 +77,7 @@ fn check_sampling_filters(
         .map_err(|error| to_py_err_with_rows(&error, RowLabels::from_shape(batch_shape)))
 }
 
-/// Checks that the `ks` of a call on logits are within the range that `max_k` allows.
+/// Checks that the `ks` of a call on rows of `length` logits are within the range that `max_k` allows.
 fn check_ks(
     batch_shape: &[usize],
     length: usize,
@@ -105,7 +105,7 @@ fn check_ids(arguments: &ArgumentDescriptions<Object<'_>>) -> PyResult<()> {
     let (Some(ids), Some(&[offset @ (0..)])) = (integers("ids"), integers("id_offset").as_deref()) else {
         return Ok(());
     };
-    // Planning a call checks the ids without reading any logits.
+    // Plan a dummy call of `sample` on one row. Planning checks the ids without reading any logits.
     let (logits, mut token) = (try_filled_vec(0f32, ids.len()).map_err(to_py_err)?, [0]);
     let sampling = sample(&logits, 1, Draw { seed: 0, position: 0 }, &mut token);
     sampling.ids(&ids).id_offset(offset as usize).plan(&Env::cpu()).map(drop).map_err(to_py_err)
@@ -115,6 +115,7 @@ fn check_ids(arguments: &ArgumentDescriptions<Object<'_>>) -> PyResult<()> {
 struct IntegerArguments(ArgumentDescriptions<Vec<i64>>);
 
 impl IntegerArguments {
+    /// Returns the value of the argument `name`, or `None` unless it is a scalar that is known on the host.
     fn scalar(&self, name: &str) -> Option<i64> {
         let (shape, numbers) = self.0.get(name)?;
         numbers.as_ref().filter(|_| shape.is_empty())?.first().copied()
@@ -141,10 +142,13 @@ impl IntegerArguments {
         })
     }
 
-    /// Returns the layout of the rows and their batch shape, or `None` if the arguments do not fit `shape`.
+    /// Returns the layout of the rows and their batch shape, for keys of this `shape` with rows along `dim`.
+    /// Returns `None` if the arguments do not fit `shape`.
     fn rows_and_shape(&self, mut shape: Vec<usize>, dim: usize) -> Option<(RowsToCheck<'_>, Vec<usize>)> {
         let length = if shape.is_empty() { 1 } else { shape.remove(dim) };
         let elements = |name| self.0.get(name).map(|(shape, _)| element_count(shape));
+        // `shape` is now the batch shape. Ragged rows need one-dimensional keys, so for them it must be
+        // empty, and gets the number of rows as its only dimension.
         let layout = if let Some(count) = elements("offsets") {
             shape.is_empty().then(|| shape.push(count.saturating_sub(1)))?;
             LayoutToCheck::Ragged { offsets: self.integers("offsets", count)? }
@@ -190,7 +194,8 @@ impl IntegerArguments {
         let (dim, k) = checked_dim_and_k(&shape, dim, k, LargeKPolicy::Pad).ok()?;
         let (rows, shape) = self.rows_and_shape(shape, dim)?;
         // Check the mask's width only if the mask is packed and the rows have starts or are ragged. For other
-        // calls, the import checks the mask's shape.
+        // calls, the import checks the mask's shape, and the maximum width makes the check here pass. "mask
+        // has words" is not a real argument: `_functions/numbers.py` sets it to 1 for a packed mask.
         let has_row_starts =
             !matches!(rows.layout, LayoutToCheck::FullRows | LayoutToCheck::Padded { starts: None, .. });
         let checks_mask_width = has_row_starts && self.scalar("mask has words") == Some(1);

@@ -12,7 +12,7 @@ use std::ptr;
 /// # Safety
 ///
 /// Both tensors must be on the CPU, and have the same shape and this `dtype`. Their storages must hold all of
-/// their elements, and nothing else may read or write the storage of `to`.
+/// their elements. Nothing else may write the elements of `from`, or read or write the storage of `to`.
 pub(super) unsafe fn copy_on_this_thread(
     to: &Tensor,
     from: &Tensor,
@@ -24,9 +24,11 @@ pub(super) unsafe fn copy_on_this_thread(
         4 => copy_elements::<4>,
         _ => copy_elements::<8>,
     };
+    // Only the writable address of `to` is needed, so ask for a buffer of length 0.
     let (target, source) = (to.output_buffer(0, dtype)?.address, from.address()?);
-    // SAFETY: the caller guarantees that all elements of both tensors are in live host memory, and that
-    // nothing else uses those of `to`. `copy` was chosen for their size.
+    // SAFETY: the caller guarantees that all elements of both tensors are in live host memory, that nothing
+    // writes those of `from`, and that nothing else uses those of `to`. torch's strides are never negative,
+    // and `copy` was chosen for the size of the elements.
     unsafe { copy(to.shape()?, (target, to.strides()?), (source, from.strides()?)) };
     Ok(())
 }
@@ -36,7 +38,8 @@ pub(super) unsafe fn copy_on_this_thread(
 ///
 /// # Safety
 ///
-/// Every element of both arrays must be in live host memory, and nothing else may use the elements of `to`.
+/// The strides must not be negative, and every element of both arrays must be in live host memory. Nothing
+/// else may write the elements of `from`, or use those of `to`.
 unsafe fn copy_elements<const BYTES: usize>(shape: &[usize], to: (usize, &[i64]), from: (usize, &[i64])) {
     let address_of =
         |(address, strides): (usize, &[i64]), i: usize| address + i * strides[0] as usize * BYTES;

@@ -16,8 +16,8 @@ pub(super) const MAX_SINGLE_THREAD_KEYS: usize = 1 << 15;
 /// torch would.
 ///
 /// The reason is that once OpenMP has started its threads, any parallel loop in the child of a fork hangs. A
-/// program that forks may therefore rely on the other calls being single-threaded, both before and after the
-/// fork.
+/// program that forks may therefore rely on a call being single-threaded if it is in torch, both before and
+/// after the fork.
 pub(super) const fn is_parallel_in_torch(rows: usize, length: usize) -> bool {
     rows > 1 && rows.saturating_mul(length) > MAX_SINGLE_THREAD_KEYS
 }
@@ -34,6 +34,7 @@ pub(super) fn engine_on_torch_threads(
         // SAFETY: `threads` is a valid output location.
         unsafe { (torch.functions.get_num_threads)(&raw mut threads) }.into_result()?;
     }
+    // The engine asks for `count` parallel calls of `work`. A grain of 1 lets torch give each its own thread.
     Ok(Cpu::with_lent_threads(threads as usize, |count, work| {
         let torch = TorchApi::get().expect("torch's functions were loaded before this engine was created");
         parallel_for(torch, count, 1, &|range| range.for_each(|_| work()));

@@ -59,7 +59,8 @@ impl FailedCall {
         Self { torch, arguments, replay: None, message: Some(text) }
     }
 
-    /// Throws a C++ exception, so it never returns.
+    /// Throws a C++ exception, so it never returns. The exception is torch's own if the replay throws one,
+    /// and otherwise a `RuntimeError`.
     ///
     /// # Safety
     ///
@@ -86,6 +87,7 @@ impl FailedCall {
         let has_text = unsafe { *text } != 0;
         let default_text =
             c"topk has failed: its k or dim is out of range, or torch has logged the cause".as_ptr();
+        // `check` throws because its condition is false. The 0 is a line number.
         // SAFETY: all strings are NUL-terminated. torch keeps only `SOURCE_LOCATION`, which is static.
         unsafe {
             (torch.functions.check)(

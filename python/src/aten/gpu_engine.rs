@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// because trying again could compile a kernel in every call.
 static DISABLED_GPUS: [AtomicU64; 2] = [const { AtomicU64::new(0) }; 2];
 
+/// Returns the word of [`DISABLED_GPUS`] for the GPU `index`, and the mask of its bit in that word.
 fn disabled_word_and_bit(index: i32) -> (&'static AtomicU64, u64) {
     (&DISABLED_GPUS[index as usize / 64], 1 << (index % 64))
 }
@@ -85,6 +86,7 @@ impl AtenWorkload {
     /// The library must sort to make the order reproducible, whereas torch gets a fixed order from prefix
     /// sums. The thresholds are estimates.
     const fn needs_costly_extra_sort(self) -> bool {
+        // The sort counts as costly if the call selects at least about a quarter of each row.
         const MAX_KEYS_PER_ITEM: usize = 4;
         !self.is_sorted && self.k > MAX_FAST_PATH_K && self.length / MAX_KEYS_PER_ITEM <= self.k
     }

@@ -15,13 +15,15 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 pub(super) static HANDLED_CALLS: AtomicU64 = AtomicU64::new(0);
 pub(super) static FALLBACK_CALLS: AtomicU64 = AtomicU64::new(0);
 
-/// The boxed kernel for `aten::topk`. C++ exceptions unwind through this function, so it must have nothing to
-/// drop when it throws. See [`exception`](super::exception).
+/// The kernel for `aten::topk`, in torch's [boxed calling convention](super::stable_abi::BoxedKernelFn). C++
+/// exceptions unwind through this function, so it must have nothing to drop when it throws. See
+/// [`exception`](super::exception).
 ///
 /// # Safety
 ///
 /// `stack` must hold the five arguments of `aten::topk`, as torch's dispatcher passes them. The input tensor
-/// must be on the CPU or on a CUDA device.
+/// must be on the CPU or on a CUDA device. No Rust frame between this function and torch may have anything to
+/// drop, or catch an unwind.
 pub(super) unsafe extern "C-unwind" fn topk(stack: *mut u64, _: u64, _: u64) {
     // SAFETY: the caller guarantees that `stack` holds the arguments of `aten::topk`.
     if let Some(failed_call) = unsafe { handle_call(stack) } {
@@ -96,6 +98,7 @@ fn fall_back_to_torch(
     AtenTopkArgs { k, dim, largest, sorted }: AtenTopkArgs,
 ) -> Result<[Tensor; 2], TorchError> {
     let (torch, device) = (x.torch, x.device()?);
+    // Each output starts with the shape `[0]` and the stride 1.
     let empty = |dtype| Tensor::empty(torch, (&[0], &[1]), dtype, device);
     // Keep our own references to the results, because some versions of torch clear the stack before they read
     // them.
@@ -131,8 +134,9 @@ fn fall_back_to_torch(
     Ok(results)
 }
 
-/// Warns about an error from the library, unless some calls are expected to cause it. Returns whether every
-/// such call will fall back to torch, rather than only this one.
+/// Warns about an error from the library, unless the error is expected in normal use, such as a lack of
+/// memory or a shape beyond the library's limits. Returns whether every call with the same arguments will
+/// fall back to torch, rather than only this one.
 fn handle_library_error(x: &Tensor, error: &Error) -> bool {
     static HAS_WARNED: AtomicBool = AtomicBool::new(false);
     let torch = x.torch;

@@ -1,4 +1,8 @@
 //! Runs an `aten::topk` call with the library. The results have the same shapes and strides as torch's.
+//!
+//! [`select`] first checks whether the call must fall back to torch. It then copies the input if the engine
+//! cannot read it in place, and runs the engine. If the engine cannot write the results' layout, it writes
+//! temporary tensors, which are copied to the results at the end.
 
 use super::copy::copy_on_this_thread;
 use super::cpu_engine;
@@ -15,8 +19,8 @@ use cluster_topk::partial_checks::check_shape_limits;
 use cluster_topk::requirement::{Contract, OutputOrdering};
 use cluster_topk::{Direction, Error, KeyType};
 
-/// On the CPU, an input of up to this many keys may be copied even if the copy is far larger than the input's
-/// memory.
+/// On the CPU, an input of up to this many keys may always be copied. A larger one is not copied if the copy
+/// would be more than twice the size of its memory, as for a broadcast.
 const ALWAYS_COPYABLE_KEYS: usize = 1 << 24;
 
 /// The arguments of `aten::topk` other than the input tensor.
@@ -67,7 +71,7 @@ impl From<Error> for FallbackReason {
     }
 }
 
-/// Returns the values and the indices.
+/// Returns the values and the indices of the top `k` keys of `x`, or the reason to fall back to torch.
 pub(super) fn select(x: &Tensor, arguments: AtenTopkArgs) -> Result<[Tensor; 2], FallbackReason> {
     let torch = x.torch;
     let (shape, device) = (x.shape()?, x.device()?);
@@ -122,7 +126,8 @@ pub(super) fn select(x: &Tensor, arguments: AtenTopkArgs) -> Result<[Tensor; 2],
             return to.copy_from(from);
         }
         // SAFETY: both tensors are on the CPU, and have the same shape and this dtype. `to` is a new tensor,
-        // and `from` is either new or the input, whose storage was checked above.
+        // and `from` is either new or the input, whose storage was checked above. As with torch's own kernel,
+        // the user's other threads must not write the input during the call.
         unsafe { copy_on_this_thread(to, from, dtype) }
     };
     let copy;
@@ -141,10 +146,10 @@ pub(super) fn select(x: &Tensor, arguments: AtenTopkArgs) -> Result<[Tensor; 2],
     // cases it writes temporary tensors, which are then copied to the results.
     let superset = uneven.as_ref().and_then(UnevenStrategy::as_superset);
     let item_count = superset.map_or(row_count, |superset| superset.row_count) * k;
-    let is_moved = matches!(rows, RowLayout::Pitched { .. }) && inner > 1;
+    let is_dim_moved_last = matches!(rows, RowLayout::Pitched { .. }) && inner > 1;
     let temporary_strides = match superset {
         Some(superset) => Some(superset.item_output_strides(k).iter().map(|&stride| stride as i64).collect()),
-        None => is_moved.then(|| dense_strides(&result_shape, Some(dim))),
+        None => is_dim_moved_last.then(|| dense_strides(&result_shape, Some(dim))),
     };
     let temporaries = match &temporary_strides {
         Some(strides) => Some([
@@ -170,11 +175,12 @@ pub(super) fn select(x: &Tensor, arguments: AtenTopkArgs) -> Result<[Tensor; 2],
     };
     match &gpu {
         None => {
-            // SAFETY: all tensors are alive and on the CPU, and the outputs are new. As with torch's own
-            // kernel, the user's other threads must not write the keys during the call.
+            // SAFETY: all tensors are alive and on the CPU, the outputs are new, and the values have the
+            // keys' dtype. As with torch's own kernel, the user's other threads must not write the keys
+            // during the call.
             unsafe { call.run_on_cpu(cpu_engine::engine_on_torch_threads(torch, row_count, length)?) }?;
             if !is_sorted && k > 1 {
-                let written_shape = if is_moved { [row_count, k, 1] } else { [outer, k, inner] };
+                let written_shape = if is_dim_moved_last { [row_count, k, 1] } else { [outer, k, inner] };
                 // SAFETY: the outputs are new CPU tensors with int64 indices, and the engine has written them
                 // in this shape.
                 unsafe { move_kth_to_end(torch, [call.values, call.indices], written_shape, call.direction) };
@@ -186,9 +192,11 @@ pub(super) fn select(x: &Tensor, arguments: AtenTopkArgs) -> Result<[Tensor; 2],
                 let buffer = tensor.output_buffer(bytes, KeyType::U8)?;
                 Ok((tensor, buffer))
             };
-            // SAFETY: all tensors are alive and on this GPU, and the outputs and the workspace are new. torch
-            // uses and frees them in the order of its current stream, which is the engine's stream. As with
-            // torch's own kernel, the user must synchronise any other streams.
+            // SAFETY: all tensors are alive and on this GPU, the outputs and the workspace are new, and the
+            // values have the keys' dtype. torch uses and frees the tensors in the order of its current
+            // stream, which is the engine's stream. The engine is never dropped. As with torch's own kernel,
+            // the user must synchronise any other streams, and torch and the user keep a graph's memory
+            // alive.
             unsafe { call.run_on_gpu(gpu.clone(), allocate_workspace) }?;
         }
     }

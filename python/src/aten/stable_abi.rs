@@ -18,8 +18,9 @@ pub(super) type TensorHandle = *mut c_void;
 /// its arguments from the stack, which has one 64-bit entry per value, and leaves its results there.
 pub(super) type BoxedKernelFn = unsafe extern "C-unwind" fn(*mut u64, u64, u64);
 
-/// The encoding of version 2.10, the first that has all the required functions. When it is passed this
-/// version, a later torch uses the stack layout of 2.10.
+/// torch 2.10, the first version that has all the required functions. The major version is in the top byte,
+/// and the minor version in the next. When it is passed this version, a later torch uses the stack layout of
+/// 2.10.
 pub(super) const STABLE_ABI_VERSION: u64 = 2 << 56 | 10 << 48;
 
 /// The function and file name that torch's messages show as their origin.
@@ -43,6 +44,7 @@ impl TorchStatus {
 pub(super) type TensorGetterFn<T> = unsafe extern "C" fn(TensorHandle, *mut T) -> TorchStatus;
 /// The body of a parallel loop: `(begin, end, context)`.
 type ParallelForBodyFn = unsafe extern "C" fn(i64, i64, *mut c_void);
+/// A function that returns torch's code for one dtype or device type.
 type ConstantGetterFn = unsafe extern "C" fn() -> i32;
 
 /// The return value `std::tuple<Tensor, Tensor>`, of which only the first two words are written.
@@ -106,8 +108,11 @@ declare_torch_functions! {
     /// Takes `(condition, function, file, line, message)`, and throws a `RuntimeError` if the condition is
     /// false.
     check = "aoti_torch_check": unsafe extern "C-unwind" fn(bool, *const c_char, *const c_char, u32, *const c_char),
+    /// Takes `(namespace, dispatch_key, file, line, result)`, and creates a `torch::Library` to register
+    /// kernels in.
     new_library = "aoti_torch_library_init_impl":
         unsafe extern "C" fn(*const c_char, *const c_char, *const c_char, u32, *mut *mut c_void) -> TorchStatus,
+    /// Takes `(library, operator_name, kernel, abi_version)`.
     register_kernel = "torch_library_impl": unsafe extern "C" fn(*mut c_void, *const c_char, BoxedKernelFn, u64) -> TorchStatus,
     delete_library = "aoti_torch_delete_library_object": unsafe extern "C" fn(*mut c_void) -> TorchStatus,
 }

@@ -27,7 +27,8 @@ impl StorageExtent {
     /// Returns whether the storage holds the `span` elements of a tensor whose first element is at `address`.
     pub(crate) const fn contains_span(&self, address: usize, span: usize, dtype: KeyType) -> bool {
         let size = dtype::size(dtype);
-        // The storage of torch's `ZeroTensor` has a nonzero size, but a null base address.
+        // The storage of torch's `ZeroTensor` has a nonzero size, but a null base address. The first
+        // element's address then equals its offset in bytes.
         address != self.offset * size && self.offset + span <= self.bytes / size
     }
 }
@@ -181,8 +182,9 @@ impl Tensor {
     /// Copies from a tensor with the same shape and device. This uses torch's kernel, which may start
     /// threads.
     pub(super) fn copy_from(&self, source: &Self) -> Result<(), TorchError> {
+        let non_blocking = 0;
         // SAFETY: both handles are alive.
-        unsafe { (self.torch.functions.copy)(self.handle, source.handle, 0) }.into_result()
+        unsafe { (self.torch.functions.copy)(self.handle, source.handle, non_blocking) }.into_result()
     }
 }
 

@@ -29,7 +29,8 @@ pub(super) unsafe fn move_kth_to_end(
     [outer, k, inner]: [usize; 3],
     direction: Direction,
 ) {
-    // A block is the part of an output that has one index along `outer`.
+    // A *block* here is the `[k, inner]` part of an output for one index along `outer`. It holds `inner`
+    // interleaved rows.
     let block_len = k * inner;
     parallel_for(torch, outer, MAX_SINGLE_THREAD_KEYS.div_ceil(block_len), &|blocks| {
         let thread_part = |buffer: Buffer| Buffer {
@@ -53,7 +54,8 @@ pub(super) unsafe fn move_kth_to_end(
     });
 }
 
-/// Swaps the worst item of each row with its last item, in one block of `inner` interleaved rows.
+/// Swaps the worst item of each row with its last item. The slices hold `inner` interleaved rows, so item `j`
+/// of row `i` is element `j × inner + i`.
 fn move_worst_to_end<K: Copy>(
     values: &mut [K],
     indices: &mut [i64],
@@ -75,6 +77,7 @@ fn move_worst_to_end<K: Copy>(
 
 /// Compares as torch does, so a NaN of either sign is larger than any number.
 fn is_less<K: PartialOrd>(a: K, b: K) -> bool {
-    // If the keys are unordered, `a` is less exactly if it is not a NaN.
+    // If the keys are unordered, at least one is a NaN, so `a` is less exactly if it is not a NaN. Only a NaN
+    // is unordered with itself.
     a.partial_cmp(&b).map_or_else(|| a.partial_cmp(&a).is_some(), |order| order.is_lt())
 }

@@ -15,7 +15,7 @@ use cluster_topk::sampling::{self, Filtering};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
-/// Returns the filtered logits.
+/// Implements `cluster_topk.filter_logits`. Returns the filtered logits.
 #[pyfunction]
 pub(crate) fn filter_logits<'py>(
     adapter: &Object<'py>,
@@ -45,6 +45,7 @@ pub(crate) fn filter_logits<'py>(
                 run_job!(&batch_shape, &framework, M => unsafe { call.to_job::<K, M>() })
             })
         };
+        // If `out` is the memory of the logits, filter them in place.
         if let Some(out) = &out
             && let Some((buffer, pitch)) =
                 aliased_rows(&logits, out).filter(|&(buffer, _)| !inputs.overlaps(buffer))

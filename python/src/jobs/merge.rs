@@ -59,7 +59,8 @@ fn allocate_results<'py>(
     Ok([framework.allocate(shape, dtype, None)?, framework.allocate(shape, KeyType::I64, None)?])
 }
 
-/// Returns the values and the ids.
+/// Implements `cluster_topk.merge`. `values` has the shape `(parts, *rows, length)`, where each *part* holds
+/// one list for every row. Returns the merged values and their ids.
 #[pyfunction]
 pub(crate) fn merge<'py>(
     adapter: &Object<'py>,
@@ -115,7 +116,8 @@ impl MergeCall {
     /// # Safety
     ///
     /// The inputs must meet the conditions of [`BorrowableMemory::borrow_input`] for `M`, and the outputs
-    /// those of [`BorrowableMemory::borrow_output`]. The input and output values must be of type `K`.
+    /// those of [`BorrowableMemory::borrow_output`]. The input and output values must be of type `K`. The id
+    /// offsets and the output ids must be int64.
     unsafe fn to_job<'a, K: Key, M: BorrowableMemory>(&self) -> Merging<'a, 'a, K, M> {
         let MergeSettings { direction, nans, by_magnitude, k, values_out, ids_out } = self.settings;
         // SAFETY: the caller guarantees that the values stay readable in `M`, and are of type `K`.
@@ -138,8 +140,8 @@ impl MergeCall {
     }
 }
 
-/// Merges the chunk `x` into `accumulator.best`, and returns the updated values and ids. For the first chunk,
-/// it allocates them.
+/// Merges the chunk `x` into `accumulator.best`, the values and ids of the best items so far, and returns
+/// those two arrays. For the first chunk, it allocates them.
 ///
 /// This function also updates the accumulator's `_columns_so_far` and `_has_ids`. No Python code runs between
 /// the merge and that update, so a `KeyboardInterrupt` cannot leave them inconsistent.
@@ -153,8 +155,8 @@ pub(crate) fn accumulate<'py>(
     catch_panic(|| {
         let arguments = &NamedArguments(arguments);
         let previous_best: Option<[Object<'py>; 2]> = accumulator.getattr("best")?.extract()?;
-        // Without `best`, ignore the counters. An interrupt may have lost the first chunk's results after it
-        // was counted.
+        // Without `best`, ignore `_columns_so_far` and `_has_ids`. They may be stale, because an interrupt
+        // can come after the first chunk was counted but before Python has stored its results.
         let (next_id, had_ids): (u64, Option<bool>) = match previous_best {
             Some(_) => (
                 accumulator.getattr("_columns_so_far")?.extract()?,
@@ -223,7 +225,7 @@ struct AccumulateCall {
     ids: Option<(Buffer, usize)>,
     /// The number of columns in all earlier chunks. `None` if this is the first chunk.
     next_id: Option<u64>,
-    /// Whether the earlier chunks had explicit ids. `None` if there were none, or all of them were empty.
+    /// Whether the earlier chunks had explicit ids. `None` if no earlier chunk had any columns.
     had_ids: Option<bool>,
 }
 
@@ -232,8 +234,8 @@ impl AccumulateCall {
     ///
     /// # Safety
     ///
-    /// The outputs must meet the conditions of [`BorrowableMemory::borrow_output`] for `M`, and the values
-    /// must be of type `K`.
+    /// The outputs must meet the conditions of [`BorrowableMemory::borrow_output`] for `M`. The values must
+    /// be of type `K`, and the ids int64.
     unsafe fn to_accumulator<'a, K: Key, M: BorrowableMemory>(&self) -> Accumulator<'a, K, M> {
         let MergeSettings { direction, nans, by_magnitude, k, values_out, ids_out } = self.settings;
         // SAFETY: the caller guarantees exclusive access to the values, whose type is `K`.
@@ -255,7 +257,7 @@ impl AccumulateCall {
     /// # Safety
     ///
     /// The chunk, its mask and its ids must meet the conditions of [`BorrowableMemory::borrow_input`] for
-    /// `M`, and the keys must be of type `K`.
+    /// `M`. The keys must be of type `K`, and the ids int64.
     unsafe fn to_job<'a, 'o, K: Key, M: BorrowableMemory>(
         &self,
         accumulator: &'a mut Accumulator<'o, K, M>,

@@ -6,7 +6,8 @@
 //! borrows those buffers as the library's job, which `run_job!` runs on the CPU or on a GPU.
 
 /// Runs the job `$call` on the engine of `$framework`, with the GIL released. Evaluates to a `Result` with
-/// the library's error. Within `$call`, the type `$M` is the engine's kind of memory.
+/// the library's error. Within `$call`, the type `$M` is the engine's kind of memory. A failure before the job
+/// starts, such as in allocating the workspace, returns a `PyErr` from the enclosing function instead.
 ///
 /// The optional parts are:
 ///
@@ -184,7 +185,8 @@ struct MaskedRows {
     length: usize,
     pitch: usize,
     stride: usize,
-    /// The position of each row's first key, if the rows are not evenly spaced. `pitch` is then 0.
+    /// The position of each row's first key, in units of `stride`, if the rows are not evenly spaced. `pitch`
+    /// is then 0.
     starts: Option<Buffer>,
     mask: Option<RowTable>,
 }
@@ -236,7 +238,7 @@ impl MaskedRows {
         let Some((rows, dimensions)) = layout_with_row_starts(view, x.device != Device::Cpu) else {
             return Ok(None);
         };
-        // The GPU's fast path supports only 32-bit starts.
+        // Prefer 32-bit starts, because the fast path of the GPU's serving kernel supports no others.
         let dtype = if i32::try_from(view.buffer.len).is_ok() { KeyType::I32 } else { KeyType::I64 };
         let starts = inputs.keep_contiguous(inputs.framework.row_starts(&dimensions, dtype)?)?;
         Ok(Some((rows, view.buffer, starts)))
@@ -262,6 +264,7 @@ impl MaskedRows {
             // SAFETY: the caller guarantees that the starts stay readable in `M`, and `T` is their dtype.
             rows.starts(unsafe { M::borrow_input::<T>(starts) })
         });
+        // A row must normally end within the pitch, which is 0 here. Let it end anywhere in the buffer.
         (rows.starts_within(self.buffer.len.div_ceil(self.stride)), mask)
     }
 }

@@ -18,8 +18,9 @@ use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
-/// Returns the values, the indices and the offsets. The values and indices have `size` elements if that is
-/// given, and otherwise enough for the largest possible number of items.
+/// Implements `cluster_topk.topk_packed`. Returns the values, the indices, and the offset of each row's items
+/// in them. The values and indices have `size` elements if that is given, and otherwise enough for the
+/// largest possible number of items.
 #[pyfunction]
 pub(crate) fn topk_packed<'py>(
     adapter: &Object<'py>,
@@ -50,9 +51,12 @@ pub(crate) fn topk_packed<'py>(
         // length.
         let mask_length = mask.filter(|_| framework.device != Device::Cpu).map(RowTable::max_masked_keys);
         let ragged = mask_length.map_or(ragged, |limit| ragged.clamp_length(limit));
+        // Import the one-dimensional `x` as a single row, which `ragged` divides.
         let keys = MaskedRows::import(inputs, x, None)?;
         let size = arguments.optional("size", |size| size.to_usize())?;
         let capacity = size.unwrap_or(keys.length.min(k.saturating_mul(ragged.row_count())));
+        // With an explicit `size`, fill the outputs in advance, so that the elements after the last item are
+        // defined.
         let allocate_items = |dtype, padding: i8| {
             let padding = size.map(|_| padding.into_bound_py_any(framework.py())).transpose()?;
             framework.allocate(&[capacity], dtype, padding.as_ref())
@@ -92,7 +96,8 @@ impl PackCall {
     /// # Safety
     ///
     /// The inputs must meet the conditions of [`BorrowableMemory::borrow_input`] for `M`, and the outputs
-    /// those of [`BorrowableMemory::borrow_output`]. The keys and the output values must be of type `K`.
+    /// those of [`BorrowableMemory::borrow_output`]. The keys and the output values must be of type `K`, and
+    /// the other two outputs int64.
     unsafe fn to_job<'a, K: Key, M: BorrowableMemory>(&self) -> Packing<'a, 'a, K, M> {
         let KeyRanking { direction, nans, by_magnitude, .. } = self.ranking;
         // SAFETY: the caller guarantees that the keys and their offsets stay readable in `M`, and that the

@@ -10,8 +10,9 @@ use pyo3::prelude::*;
 
 /// The temperature, and the filters that determine which tokens survive.
 pub(super) struct SamplingFilters {
-    /// The last dimension of the returned survivors. It is `k` even if that exceeds the vocabulary size, so
-    /// that the shape depends only on `k`. Without top-k it is the vocabulary size.
+    /// The last dimension of the arrays in which `sample` returns the *survivors*, the tokens that pass all
+    /// filters. It is `k` even if that exceeds the vocabulary size, so that the shape depends only on `k`.
+    /// Without top-k it is the vocabulary size.
     pub(super) survivor_columns: usize,
     /// The maximum number of tokens that pass top-k in any row.
     pub(super) max_candidates: usize,
@@ -20,10 +21,13 @@ pub(super) struct SamplingFilters {
     ks: Option<Buffer>,
     /// Temperature, min-p and top-p.
     float_parameters: [ParameterValue<f32>; 3],
+    /// Whether top-p is a fraction of the probability of the whole vocabulary, or only of the tokens that
+    /// pass top-k and min-p.
     pub(super) top_p_among: Among,
 }
 
-/// Parses the string argument `log_probabilities` or `top_p_among`.
+/// Parses the string argument `log_probabilities` or `top_p_among`, which names the set of tokens over which
+/// probabilities are normalised.
 pub(super) fn parse_among(argument: Argument<'_>) -> PyResult<Among> {
     let choices = [("survivors", Among::Survivors), ("vocabulary", Among::Vocabulary)];
     Ok(argument.parse_choice(&choices, |(name, _)| name)?.1)
@@ -43,7 +47,8 @@ impl SamplingFilters {
         batch_shape: &[usize],
         length: usize,
     ) -> PyResult<Self> {
-        // The Python function has checked that at most one of `k` and `max_k` is given.
+        // The Python function has checked that at most one of `k` and `max_k` is given. With neither, `k` is
+        // 0, which turns top-k off.
         let k = arguments.optional("k", |k| k.to_integer())?;
         let k = k.or(arguments.optional("max_k", |k| k.to_integer())?).unwrap_or(0);
         let max_candidates = SamplingRule::effective_top_k(k as i64, length as u32) as usize;
@@ -71,7 +76,7 @@ impl SamplingFilters {
         })
     }
 
-    /// Returns `k` and `[temperature, min_p, top_p]` in the library's form.
+    /// Returns `k` and `[temperature, min_p, top_p]` as the library's argument types.
     ///
     /// # Safety
     ///
@@ -113,7 +118,7 @@ impl<T: Copy> ParameterValue<T> {
         Ok(if is_shared { Self::Shared(buffer) } else { Self::PerRow(buffer) })
     }
 
-    /// Converts the value to the library's form.
+    /// Converts the value to the library's [`Parameter`].
     ///
     /// # Safety
     ///

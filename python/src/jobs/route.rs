@@ -18,10 +18,10 @@ use pyo3::exceptions::{PyTypeError, PyValueError};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
-/// Returns the selected experts and their weights.
+/// Implements `cluster_topk.route`. Returns the selected experts and their weights.
 ///
-/// On the CPU, `softmax` receives the softmax over all experts if it is given. It must be a newly allocated,
-/// contiguous array.
+/// If `softmax` is given and the call runs on the CPU, that array receives the softmax over all experts. It
+/// must be newly allocated and contiguous.
 #[pyfunction]
 #[pyo3(signature = (adapter, logits, arguments, softmax = None))]
 pub(crate) fn route<'py>(
@@ -169,7 +169,9 @@ struct RoutingCall {
     weight_factor: Option<f32>,
     logits: Buffer,
     bias: Option<Buffer>,
+    /// A single integer: the number of real tokens. The tokens after them only pad the batch.
     unpadded_tokens: Option<Buffer>,
+    /// One byte for each token, which is nonzero if the token only pads the batch.
     padding: Option<Buffer>,
     /// The outputs for the experts and for their weights.
     results: [Buffer; 2],
@@ -183,7 +185,8 @@ impl RoutingCall {
     /// # Safety
     ///
     /// The inputs must meet the conditions of [`BorrowableMemory::borrow_input`] for `M`, and the outputs
-    /// those of [`BorrowableMemory::borrow_output`].
+    /// those of [`BorrowableMemory::borrow_output`]. The experts must be 32-bit integers, the weights and the
+    /// bias float32, and the padding flags bytes.
     unsafe fn to_job<'a, M: BorrowableMemory>(&self) -> Routing<'a, 'a, M> {
         // SAFETY: the caller guarantees exclusive access to the experts, which `prepare_outputs` has made
         // 32-bit integers.

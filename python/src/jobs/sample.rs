@@ -14,8 +14,9 @@ use cluster_topk::{KeyType, Logit};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
-/// Returns the tokens, followed by whichever of these were requested: the tokens' log-probabilities, the
-/// survivors, and the survivors' probabilities.
+/// Implements `cluster_topk.sample`. Returns the tokens, followed by whichever of these were requested: the
+/// tokens' log-probabilities, the survivors (the tokens that pass all filters), and the survivors'
+/// probabilities.
 #[pyfunction]
 pub(crate) fn sample<'py>(
     adapter: &Object<'py>,
@@ -97,6 +98,7 @@ struct SampleCall {
     filters: SamplingFilters,
     seed_and_position: [ParameterValue<u64>; 2],
     tokens: Buffer,
+    /// The set of tokens over which the log-probabilities are normalised, and their output.
     log_probabilities: Option<(Among, Buffer)>,
     /// The outputs for the surviving tokens and for their probabilities.
     survivors: Option<[Buffer; 2]>,
@@ -108,7 +110,8 @@ impl SampleCall {
     /// # Safety
     ///
     /// The inputs must meet the conditions of [`BorrowableMemory::borrow_input`] for `M`, and the outputs
-    /// those of [`BorrowableMemory::borrow_output`]. The logits must be of type `K`.
+    /// those of [`BorrowableMemory::borrow_output`]. The logits must be of type `K`, and the other buffers
+    /// must have the dtypes that [`sample`] gives them.
     unsafe fn to_job<'a, K: Logit, M: BorrowableMemory>(&self) -> Sampling<'a, 'a, K, M> {
         // SAFETY: the caller guarantees that the logits and the mask stay readable in `M`, and that the
         // logits are of type `K`.

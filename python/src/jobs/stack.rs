@@ -1,4 +1,5 @@
-//! A fast way to stack the parts that are passed to `merge`, if they are on the CPU.
+//! A fast way to stack the *parts* that are passed to `merge`, if they are on the CPU. Each part is an array
+//! with one of the lists to merge for every row.
 
 use crate::argument::Object;
 use crate::array::Device;

@@ -1,7 +1,8 @@
-//! Boolean masks that a GPU reads in place, which saves the launch that would pack them.
+//! Boolean masks that a GPU reads in place, which saves the launch that would pack them into bits.
 //!
-//! Only the column kernel reads booleans, and only the library knows whether a call uses that kernel. A call
-//! therefore keeps a promising mask unpacked at first, and packs it if the library then rejects it.
+//! Only the column kernel reads booleans. It handles a small `k`, along a strided dimension or in short rows,
+//! but only the library knows exactly which calls use it. A call that might use it therefore keeps its mask
+//! unpacked at first, and packs the mask if the library then rejects the call.
 
 use crate::argument::Argument;
 use crate::array::{Array, Device, Dims, merged_stride};
@@ -43,9 +44,12 @@ impl UnpackedMask {
     }
 }
 
-/// Returns the layout of the rows along `dim` when `mask` is broadcast to `shape`, if two strides locate all rows.
+/// Returns the layout of the rows along `dim` when `mask` is broadcast to `shape`. The layout has only two
+/// batch dimensions, so this returns `None` unless those of `shape` can be split into two evenly spaced
+/// parts.
 fn broadcast_layout(mask: &Array<'_>, shape: &[usize], dim: usize) -> Option<BooleanRows> {
-    // A one-dimensional mask lies along `dim`. Any other is aligned with the last dimensions.
+    // A one-dimensional mask runs along `dim`. Any other mask is aligned with the last dimensions of `shape`,
+    // as in NumPy's broadcasting.
     let first_dim = if mask.shape.len() == 1 { dim } else { shape.len() - mask.shape.len() };
     let mut strides = Dims::from_iter(shape.iter().map(|_| 0));
     for (i, (&len, &stride)) in mask.shape.iter().zip(&mask.strides).enumerate() {

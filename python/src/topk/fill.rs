@@ -17,12 +17,15 @@ pub(super) struct OutputFills<'py> {
     /// Whether the item outputs must be filled in advance. That is the case with per-row `ks` on a GPU, which
     /// pads each row only up to its own `k`.
     needs_item_prefill: bool,
-    /// The Python integer 0, if a row may have no k-th key. The engine writes neither the k-th value nor its
-    /// counts for such a row, so those outputs are filled in advance.
+    /// The Python integer 0 if a row may have no k-th key, and otherwise `None`. The engine writes neither
+    /// the k-th value nor the counts of better and tied keys for such a row, so those outputs are filled in
+    /// advance.
     zero_count: Option<Object<'py>>,
 }
 
 impl<'py> OutputFills<'py> {
+    /// Parses `fill_value` and `fill_index`, if the call may need them. `has_kth` says whether the call
+    /// returns the k-th values, or the counts of better or tied keys.
     #[inline]
     pub(super) fn new(
         py: Python<'py>,
@@ -32,12 +35,15 @@ impl<'py> OutputFills<'py> {
         has_kth: bool,
     ) -> PyResult<Self> {
         let [always_first, always_last] = keys.row_options.always_selected;
+        // Keys that are always selected do not count for the k-th key, so a row has none if they fill all `k`
+        // slots.
         let may_lack_kth =
             has_kth && (keys.may_have_short_rows || keys.k <= always_first.saturating_add(always_last));
         let mut value_and_index = None;
         if keys.may_have_short_rows || may_lack_kth {
             let is_largest = direction == Direction::Largest;
             let zero = Argument::new("fill_value", 0.into_bound_py_any(py)?);
+            // Among the largest magnitudes the worst value is 0, so that becomes the default padding.
             let is_zero_worst = keys.row_options.by_magnitude && is_largest;
             let fill_value = options.fill_value.as_ref().or(is_zero_worst.then_some(&zero));
             let value = FillElement::for_values(py, fill_value, keys.buffer.dtype, is_largest)?;
@@ -57,9 +63,9 @@ impl<'py> OutputFills<'py> {
         self.value_and_index.as_ref().map(|fills| fills.each_ref().map(|fill| fill.bytes))
     }
 
-    /// Returns what the framework must fill the outputs with before the engine runs, or `None` where it need
-    /// not. The entries are for the values, the indices, the k-th values, and the counts of better and tied
-    /// keys.
+    /// Returns the value that the framework must fill each output with before the engine runs, or `None` for
+    /// an output that needs no filling. The four entries are for the values, the indices, the k-th values,
+    /// and both the counts of better keys and those of tied keys.
     pub(super) fn prefill_values(&self) -> [Option<&Object<'py>>; 4] {
         let value = self.value_and_index.as_ref().map(|[value, _]| &value.py_scalar);
         let index = self.value_and_index.as_ref().map(|[_, index]| &index.py_scalar);
@@ -83,7 +89,7 @@ impl<'py> FillElement<'py> {
     /// Parses `fill_value`. The default is the worst value of the dtype, which for floats is an infinity.
     fn for_values(
         py: Python<'py>,
-        given: Option<&Argument<'py>>,
+        user_fill: Option<&Argument<'py>>,
         dtype: KeyType,
         is_largest: bool,
     ) -> PyResult<Self> {
@@ -93,12 +99,12 @@ impl<'py> FillElement<'py> {
             return Self::from_integer(
                 py,
                 "fill_value",
-                given.map_or(Ok(worst), Argument::to_integer)?,
+                user_fill.map_or(Ok(worst), Argument::to_integer)?,
                 dtype,
             );
         }
         let worst = if is_largest { f64::NEG_INFINITY } else { f64::INFINITY };
-        let value = given.map_or(Ok(worst), Argument::to_f64)?;
+        let value = user_fill.map_or(Ok(worst), Argument::to_f64)?;
         // Round the value here, so that the framework and the engine write the same bits.
         in_default_float_mode(|| match dtype {
             KeyType::F16 => Self::new::<_, f64>(py, f16::from_f64(value)),
@@ -109,9 +115,9 @@ impl<'py> FillElement<'py> {
     }
 
     /// Parses `fill_index`. The default has all bits set.
-    fn for_indices(py: Python<'py>, given: Option<&Argument<'py>>, dtype: KeyType) -> PyResult<Self> {
+    fn for_indices(py: Python<'py>, user_fill: Option<&Argument<'py>>, dtype: KeyType) -> PyResult<Self> {
         let default = if dtype == KeyType::U32 { u32::MAX.into() } else { -1 };
-        Self::from_integer(py, "fill_index", given.map_or(Ok(default), Argument::to_integer)?, dtype)
+        Self::from_integer(py, "fill_index", user_fill.map_or(Ok(default), Argument::to_integer)?, dtype)
     }
 
     fn from_integer(py: Python<'py>, name: &str, value: i128, dtype: KeyType) -> PyResult<Self> {

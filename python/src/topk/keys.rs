@@ -25,7 +25,8 @@ pub(super) struct SelectionKeys<'py> {
     /// The ragged rows into which a one-dimensional `x` is divided, if any.
     pub(super) ragged: Option<RaggedRows>,
     pub(super) row_options: RowOptions,
-    /// The caller's mask if it has not been packed.
+    /// The caller's boolean mask, if it is to be read in place as an [`UnpackedMask`]. It is kept so that it
+    /// can still be packed if the library rejects that.
     pub(super) mask_to_pack: Option<Argument<'py>>,
     /// The copy of `x` that owns `buffer`, if `x` had to be copied.
     pub(super) copy: Option<Array<'py>>,
@@ -53,7 +54,8 @@ pub(super) struct CallProperties {
     pub(super) allows_large_k: bool,
     /// Whether any result has one element per row.
     pub(super) has_row_results: bool,
-    /// Whether the call stands for calls of other shapes, which may all need a packed mask.
+    /// Whether the call only loads the kernels for calls of other shapes. Those may need a packed mask, so
+    /// its mask is always packed.
     pub(super) is_template: bool,
 }
 
@@ -93,9 +95,10 @@ impl<'py> SelectionKeys<'py> {
             (None, None) => outer_length_inner(&x.shape, dim)[1],
         };
         check_shape_limits(element_count(&batch_shape), max_row_length).map_err(to_py_err)?;
-        let has_whole_rows = ragged.is_none() && options.starts.is_none() && options.mask_rows.is_none();
+        let allows_unpacked_mask =
+            ragged.is_none() && options.starts.is_none() && options.mask_rows.is_none();
         let unpacked_mask = match &options.mask {
-            Some(mask) if has_whole_rows && !is_template => {
+            Some(mask) if allows_unpacked_mask && !is_template => {
                 UnpackedMask::try_import(inputs, mask, x, dim, k)?
             }
             _ => None,
@@ -135,18 +138,20 @@ impl<'py> SelectionKeys<'py> {
             || row_options.skips_negative_infinity
             || ragged.is_some()
             || k > length;
-        // Uneven rows may be split into several calls, or read with extra rows. Per-row options would not
-        // match those rows, so only calls without such options read uneven rows in place.
-        let is_plain = !may_have_short_rows
+        // Uneven rows, which have no common pitch, may be split into several calls, or read together with
+        // extra rows. Per-row options would not match those rows, so only calls without such options read
+        // uneven rows in place.
+        let allows_uneven_rows = !may_have_short_rows
             && k > 0
             && row_options.index_offsets.is_none()
             && row_options.pages.is_none();
         let uneven_call = UnevenCall { dim, k, is_on_gpu: x.device != Device::Cpu, has_row_results };
+        // Read `x` in place as evenly spaced rows, or else as uneven rows, or else copy it.
         let (rows, buffer, uneven, copy) = if let Some((rows, buffer)) =
             x.view().and_then(|x| RowLayout::try_from_view(x, dim, allowed_layouts))
         {
             (rows, buffer, None, None)
-        } else if let Some(view) = x.view().filter(|_| is_plain)
+        } else if let Some(view) = x.view().filter(|_| allows_uneven_rows)
             && let Some((rows, uneven)) = UnevenStrategy::choose(view, uneven_call)
         {
             (rows, view.buffer, Some(Box::new(uneven)), None)
@@ -188,8 +193,8 @@ impl<'py> SelectionKeys<'py> {
     }
 }
 
-/// Rejects a row with a start that extends beyond `length`, the row length of the array. The library would
-/// reject it too, but only after the array had been copied.
+/// Rejects a row that, counted from its entry in `starts`, extends beyond `length`, the row length of the
+/// array. The library would reject it too, but only after the array had been copied.
 ///
 /// # Safety
 ///
@@ -208,8 +213,8 @@ unsafe fn check_starts(row_options: &RowOptions, batch_shape: &[usize], length: 
     rows.check().map_err(|error| to_py_err_with_rows(&error, row_options.row_labels(batch_shape)))
 }
 
-/// If `index_offsets` is an array, shortens each row to the keys that its page table covers, and returns
-/// true.
+/// Shortens each row to the keys that its page table covers, if the call has a page table and `index_offsets`
+/// is an array. Returns whether it did so.
 ///
 /// This takes extra launches. With a scalar offset or none, the library shortens the rows itself at no cost.
 fn clamp_to_page_table<'py>(

@@ -1,10 +1,15 @@
 //! `topk`, `select` and `plan`: turns their Python arguments into a request for the library, and its outputs
 //! into arrays.
 //!
+//! Each Python function goes through [`with_checked_call`], which parses the options, imports the keys,
+//! allocates the outputs, and describes the call as a [`RawSelection`]. The function then runs or plans that
+//! selection, and returns the results.
+//!
 //! | module | subject |
 //! | --- | --- |
 //! | `options` | the keyword arguments |
 //! | `keys` | the input `x`, and the shapes of the results |
+//! | `booleans` | boolean masks that a GPU reads without packing them |
 //! | `rows` | the layout of evenly spaced rows |
 //! | `uneven` | rows of a strided view that are not evenly spaced |
 //! | `ragged` | rows of different lengths in a one-dimensional array |
@@ -59,7 +64,7 @@ use run::{EngineOperation, OperationResult};
 type TopkArguments<'py> =
     (Object<'py>, Object<'py>, Object<'py>, Object<'py>, Object<'py>, Bound<'py, PyDict>);
 
-/// Returns the values and the indices.
+/// Implements `cluster_topk.topk`. Returns the values and the indices.
 #[pyfunction]
 pub(crate) fn topk<'py>(
     adapter: &Object<'py>,
@@ -75,8 +80,9 @@ pub(crate) fn topk<'py>(
     })
 }
 
-/// Returns all seven results, with `None` for those that were not requested. `outputs` has a flag or an array
-/// for each result.
+/// Implements `cluster_topk.select`. For each of the seven results in [`Outputs`], `outputs` has a boolean
+/// that says whether it is wanted, or the array to write it to. Returns all seven, with `None` for those that
+/// are not wanted.
 #[pyfunction]
 pub(crate) fn select<'py>(
     adapter: &Object<'py>,
@@ -155,8 +161,8 @@ pub(crate) fn tuning_status<'py>(
     })
 }
 
-/// Returns the name of the selection kernel of each variant that the tuner would try for this call of
-/// `select`. Also loads the variants whose kernel has the name `to_load`.
+/// Lists the variants that the tuner would try for this call of `select`, by the name of each one's selection
+/// kernel. Also loads the kernels of every variant whose selection kernel is called `to_load`.
 #[pyfunction]
 pub(crate) fn variants<'py>(
     adapter: &Object<'py>,
@@ -205,8 +211,8 @@ impl<'py> CheckedCall<'_, 'py> {
     fn run(&self, operation: EngineOperation<'_>, variant: Option<Variant>) -> PyResult<OperationResult> {
         let Self { framework, selection, keys, .. } = self;
         match &keys.uneven {
-            // SAFETY: `with_checked_call` keeps all arrays alive while `self` exists. Each output buffer is
-            // new, or has been checked to overlap no other buffer.
+            // SAFETY: `with_checked_call` keeps all arrays alive while `self` exists, and has checked or
+            // chosen their dtypes. Each output buffer is new, or has been checked to overlap no other buffer.
             None => unsafe { run::execute(framework, (selection, keys.row_labels()), operation, variant) },
             // SAFETY: the arrays are alive and the outputs are disjoint, for the reasons in the other arm.
             // `uneven` was chosen for these keys.
@@ -300,6 +306,7 @@ fn with_checked_call<'py, T>(
             outputs,
             output_pitch,
         };
+        // If the library cannot read the boolean mask in place, pack it after all.
         if let Some(mask) = &keys.mask_to_pack
             && !run::is_supported_on_gpu(framework, &selection)?
         {
@@ -315,11 +322,13 @@ fn with_checked_call<'py, T>(
 
 /// Returns the fastest reproducible order for a call that has asked for unsorted output.
 ///
-/// Rows with lengths use the serving kernel, which orders items by index faster than it sorts them by value.
-/// For all other calls, ordering by index needs slower kernels or more launches than sorting by value.
+/// Rows with lengths and keys of 2 or 4 bytes use the serving kernel, which orders items by index faster than
+/// it sorts them by value. For all other calls, ordering by index needs slower kernels or more launches than
+/// sorting by value.
 ///
 /// `_torch/calls/repeating.py` applies the same rule.
 fn cheapest_fixed_order(keys: &SelectionKeys<'_>) -> OutputOrdering {
+    // Up to this `k`, the selection kernel itself can order the items by index.
     const MAX_K_FOR_INDEX_ORDER: usize = 4096;
     if keys.has_lengths && matches!(dtype::size(keys.buffer.dtype), 2 | 4) && keys.k <= MAX_K_FOR_INDEX_ORDER
     {

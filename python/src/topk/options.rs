@@ -62,7 +62,8 @@ pub(super) struct RowLengths {
     /// Whether `sizes` holds ends, which count from position 0 of a row, instead of lengths, which count from
     /// the row's start.
     pub(super) are_ends: bool,
-    /// The number of consecutive rows that share one entry of `sizes`.
+    /// The number of consecutive rows that share one entry of `sizes`, as in speculative decoding. The last
+    /// of those rows has the given size, and each earlier row is one key shorter than the next.
     pub(super) next_n: usize,
     /// An upper bound on the row lengths.
     pub(super) max_length: usize,
@@ -72,10 +73,13 @@ pub(super) struct RowLengths {
 #[derive(Default)]
 pub(super) struct RowOptions {
     pub(super) lengths: Option<RowLengths>,
+    /// The position within each row at which its keys begin.
     pub(super) starts: Option<Buffer>,
+    /// The number of items to select from each row, at most the call's `k`.
     pub(super) ks: Option<Buffer>,
-    /// Whether the engine also pads the slots between a row's entry in `ks` and `k`. It is false on a GPU,
-    /// where that would rule out the fast path, so the outputs are filled in advance instead.
+    /// Whether the engine also pads each output row from its entry in `ks` up to the call's `k`. It is false
+    /// on a GPU, where that would rule out the serving kernel's fast path, so the outputs are filled in
+    /// advance instead.
     pub(super) fills_to_pitch: bool,
     pub(super) mask: Option<RowTable>,
     /// Takes the place of `mask` if a GPU reads the booleans in place.
@@ -96,8 +100,8 @@ impl RowOptions {
         RowLabels { shape, are_lengths_given }
     }
 
-    /// Returns the options for the rows that follow the first `rows`. It supports only ragged rows, which
-    /// have no `lengths` or `starts`.
+    /// Returns the options for a call that omits the first `rows` rows. The rows must be ragged, because this
+    /// does not adjust `lengths` or `starts`.
     pub(super) fn skip_rows(&self, rows: usize) -> Self {
         let skip_offsets = |offsets| {
             if let IndexOffsets::PerRow(buffer) = offsets {
@@ -168,18 +172,19 @@ impl<'py> Options<'py> {
     /// Consumes the options that make up the contract. Each missing option gets the strongest guarantee that
     /// is compatible with the given ones.
     pub(super) fn take_contract(&mut self, is_sorted: bool) -> PyResult<Contract> {
-        let determinism = take_option(&mut self.determinism, |word| {
-            word.parse_choice(&Determinism::ALL, Determinism::word)
+        let determinism = take_option(&mut self.determinism, |argument| {
+            argument.parse_choice(&Determinism::ALL, Determinism::word)
         })?
         .unwrap_or(Determinism::GpuToGpu);
-        let tie_break =
-            take_option(&mut self.tie_break, |word| word.parse_choice(&TieBreak::ALL, TieBreak::word))?;
+        let tie_break = take_option(&mut self.tie_break, |argument| {
+            argument.parse_choice(&TieBreak::ALL, TieBreak::word)
+        })?;
         let tie_break = tie_break.unwrap_or(match determinism {
             Determinism::GpuToGpu => TieBreak::PreferSmallerIndex,
             _ => TieBreak::Unspecified,
         });
-        let order = take_option(&mut self.order, |word| {
-            word.parse_choice(&OutputOrdering::ALL, OutputOrdering::word)
+        let order = take_option(&mut self.order, |argument| {
+            argument.parse_choice(&OutputOrdering::ALL, OutputOrdering::word)
         })?;
         let ordering = match (order, is_sorted) {
             (order, true) => order.unwrap_or(OutputOrdering::StableSorted),
@@ -294,8 +299,8 @@ impl<'py> Options<'py> {
     }
 }
 
-pub(crate) fn parse_nan_order(word: Argument<'_>) -> PyResult<NanOrder> {
-    word.parse_choice(&NanOrder::ALL, |nans| match nans {
+pub(crate) fn parse_nan_order(argument: Argument<'_>) -> PyResult<NanOrder> {
+    argument.parse_choice(&NanOrder::ALL, |nans| match nans {
         NanOrder::BySignAndPayload => "by_sign_and_payload",
         NanOrder::Largest => "largest",
         NanOrder::Smallest => "smallest",

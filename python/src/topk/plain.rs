@@ -33,7 +33,7 @@ impl PlainTopk<'_> {
     ///
     /// The buffers must be in host memory. `keys` must meet the conditions of
     /// [`BorrowableMemory::borrow_input`], and `values` and `indices` those of
-    /// [`BorrowableMemory::borrow_output`].
+    /// [`BorrowableMemory::borrow_output`]. `values` must have the dtype of `keys`.
     pub(crate) unsafe fn run_on_cpu(&self, cpu: Cpu) -> Result<(), Error> {
         let env = Env::new(cpu).require_contract(self.contract)?;
         self.with_selection(|selection| match self.uneven.and_then(UnevenStrategy::as_multi_dim) {
@@ -47,19 +47,24 @@ impl PlainTopk<'_> {
     }
 
     /// Enqueues the call on the engine's stream, or adds it to the graph that is being captured.
-    /// `allocate(bytes)` returns the owner and the memory of a workspace.
+    /// `allocate(bytes)` must return a workspace of that size, as an owner that keeps it alive and its
+    /// memory.
     ///
     /// # Safety
     ///
     /// The buffers and the workspace must be on the engine's device, and be freed only in the order of its
     /// stream. `keys` must meet the conditions of [`BorrowableMemory::borrow_input`]. `values`, `indices` and
-    /// the workspace must meet those of [`BorrowableMemory::borrow_output`].
+    /// the workspace must meet those of [`BorrowableMemory::borrow_output`]. `values` must have the dtype of
+    /// `keys`.
+    ///
+    /// If the stream is being captured, the engine and all that memory must outlive the graph's launches.
     pub(crate) unsafe fn run_on_gpu<Owner, E: From<Error>>(
         &self,
         gpu: Gpu,
         allocate: impl FnOnce(usize) -> Result<(Owner, Buffer), E>,
     ) -> Result<(), E> {
         let env = Env::gpu(gpu).require_contract(self.contract)?;
+        // Uneven rows may need one engine call for each run of evenly spaced rows.
         let runs = self.uneven.and_then(UnevenStrategy::as_runs);
         let bytes = self.with_selection(|selection| {
             // SAFETY: computing the workspace size accesses no device memory.

@@ -1,5 +1,8 @@
 //! Loads kernels before the calls that need them, and again whenever the tuning table or a launch limit
 //! changes.
+//!
+//! A kernel cannot be loaded during a graph capture, so the server integrations call `prepare_select` in
+//! advance. Each such call is kept here as a [`KernelPreparation`].
 
 use super::options::RowOptions;
 use super::request::RawSelection;
@@ -78,8 +81,9 @@ impl KernelPreparation {
             output_pitch: self.output_pitch,
         };
         let load = |&shape: &[usize; 2]| {
-            // The fast path needs aligned rows, so the planner chooses other kernels for unaligned rows. Load
-            // both.
+            // The serving kernel's fast path needs aligned rows, so the planner chooses other kernels for
+            // unaligned rows. Load the kernels for both cases. A multiple of 16 keys is a multiple of 16
+            // bytes for every dtype, and one more key breaks that alignment.
             let aligned_pitch = shape[1].next_multiple_of(16);
             run::load_kernels(gpu, &selection(shape, aligned_pitch))?;
             run::load_kernels(gpu, &selection(shape, aligned_pitch + 1))

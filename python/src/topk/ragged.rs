@@ -63,6 +63,7 @@ impl RaggedRows {
                 "{name} has the shape {shape:?}: it must have one dimension"
             )));
         };
+        // Check only the number of rows here. Offsets have one more entry than there are rows.
         check_shape_limits(count.saturating_sub(ends.is_none().into()), 0).map_err(to_py_err)?;
         let ragged = Self {
             begins: inputs.convert_for_engine(begins, DtypeRule::OFFSETS)?,

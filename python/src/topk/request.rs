@@ -1,5 +1,9 @@
 //! A selection as plain data, and the conversion to the library's typed [`Request`].
 //!
+//! [`RawSelection::apply`] builds the request in steps, each of which turns run-time properties into type
+//! parameters: first the key type, then the layout of the rows, then the kinds of outputs. The request's type
+//! differs from call to call, so it is passed on to a [`RequestAction`] instead of being returned.
+//!
 //! The `unsafe` functions here need *valid buffers*, which [`RawSelection::apply`] defines.
 
 use super::booleans::UnpackedMask;
@@ -63,8 +67,8 @@ macro_rules! borrow_output {
 }
 
 impl RawSelection<'_> {
-    /// Calls `work` with one selection for each of the `runs`, or once with `self` if `runs` is `None`.
-    /// `self.rows` must be the layout of a single run.
+    /// Calls `work` with one selection for each run of evenly spaced rows in [`runs`](RowRuns), or once with
+    /// `self` if `runs` is `None`. `self.rows` must be the layout of a single run.
     #[inline]
     pub(super) fn for_each_run<E>(
         &self,
@@ -91,12 +95,15 @@ impl RawSelection<'_> {
     ///
     /// # Safety
     ///
-    /// The selection must have *valid buffers*: each input must meet the conditions of
-    /// [`BorrowableMemory::borrow_input`] for `M`, and each output those of
-    /// [`BorrowableMemory::borrow_output`].
+    /// The selection must have *valid buffers*:
     ///
-    /// In device memory, placeholders also count as valid if `action` accesses no buffer, for example if it
-    /// only loads kernels.
+    /// * Each input must meet the conditions of [`BorrowableMemory::borrow_input`] for `M`, and each output
+    ///   those of [`BorrowableMemory::borrow_output`].
+    /// * The values and the k-th values must have the dtype of the keys, and the raw indices that of the
+    ///   indices. The counts and the words of a packed mask must be 32-bit integers.
+    ///
+    /// In device memory, [placeholders](Buffer::unbounded) also count as valid if `action` accesses no
+    /// buffer, for example if it only loads kernels.
     pub(super) unsafe fn apply<'a, M: BorrowableMemory, A: RequestAction<'a, M>>(
         &self,
         action: A,
@@ -162,6 +169,8 @@ impl RawSelection<'_> {
         // SAFETY: the caller guarantees that `ks` stays readable in `M`.
         let k = unsafe { lower_with_max::<M>(self.row_options.ks, self.k) };
         let selection = cluster_topk::select(self.direction, segments, k);
+        // Adds the padding and the options to `$request`, and passes it to `action`. The pattern `$fill`
+        // picks the elements of `[value, index]` that this kind of request takes.
         macro_rules! fill_and_perform {
             ($request:expr, $fill:pat => $($element:ident),*) => {{
                 let request = if let Some($fill) = self.fill { $request.fill_with($(element_from_bytes($element)),*) } else { $request };
@@ -169,6 +178,7 @@ impl RawSelection<'_> {
                 action.perform(unsafe { self.with_options(request) })
             }};
         }
+        // Adds the options that only a request with indices of type `$I` supports.
         macro_rules! with_indices {
             ($I:ident, $request:expr) => {{
                 let mut request = $request;

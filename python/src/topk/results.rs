@@ -1,4 +1,8 @@
 //! The outputs of a selection: the arrays that the call returns, and the buffers that the engine writes.
+//!
+//! The parameter of [`Outputs`] changes as a call proceeds. An [`OutputRequest`] says what the caller wants.
+//! It is imported as an [`OutputTarget`], and then allocated as a [`PreparedOutput`], whose [`Buffer`] the
+//! engine writes.
 
 use super::fill::OutputFills;
 use super::keys::SelectionKeys;
@@ -36,8 +40,8 @@ macro_rules! declare_outputs {
 }
 declare_outputs!(7: values indices raw_indices item_counts kth_values better_counts tie_counts);
 
-/// The number of results that have `k` items per row. They come first in [`Outputs`], and the remaining
-/// results have one element per row.
+/// The number of *item outputs*, the results that have `k` items per row. They come first in [`Outputs`], and
+/// the remaining results have one element per row.
 const ITEM_OUTPUT_COUNT: usize = 3;
 
 /// Whether the caller wants a result, and where.
@@ -211,7 +215,7 @@ impl<'py> Outputs<Option<OutputTarget<'py>>> {
 }
 
 impl Outputs<Option<Buffer>> {
-    /// Returns the outputs for the rows that follow the first `rows`. `pitch` is the row pitch of the item
+    /// Returns the outputs for a call that omits the first `rows` rows. `pitch` is the row pitch of the item
     /// outputs.
     pub(super) fn skip_rows(&self, rows: usize, pitch: usize) -> Self {
         let mut remaining = Self::default();

@@ -1,4 +1,7 @@
 //! Runs, plans or tunes a selection on the engine for its device.
+//!
+//! [`execute`] is the main entry point. The `…Action` types at the end are the [`RequestAction`]s that it
+//! applies to the library's typed request.
 
 use super::request::{RawSelection, RequestAction};
 use super::uneven::UnevenStrategy;
@@ -51,8 +54,9 @@ pub(super) enum OperationResult {
 ///
 /// # Safety
 ///
-/// The selection's buffers must belong to live arrays of `framework`, and each output must overlap no other
-/// buffer. [`EngineOperation::LoadKernels`] accesses no buffer, so it is exempt from these conditions.
+/// The selection's buffers must belong to live arrays of `framework`, and have the dtypes that
+/// [`RawSelection::apply`] requires. Each output must overlap no other buffer.
+/// [`EngineOperation::LoadKernels`] accesses no buffer, so it is exempt from these conditions.
 pub(super) unsafe fn execute(
     framework: &Framework<'_>,
     (selection, row_labels): (&RawSelection<'_>, RowLabels<'_>),
@@ -72,6 +76,8 @@ pub(super) unsafe fn execute(
             py.detach(|| unsafe { selection.apply(action) })
         }
         Engine::Gpu(gpu) => {
+            // Rows of different lengths may use a divided launch, which needs zeroed counters. See the module
+            // `counters`.
             let may_use_divided_launch =
                 selection.row_options.lengths.is_some() || selection.ragged.is_some();
             let gpu = if may_use_divided_launch && operation == EngineOperation::Run {
@@ -79,6 +85,7 @@ pub(super) unsafe fn execute(
             } else {
                 Gpu::clone(&gpu)
             };
+            // Force `variant`, if it is given.
             let gpu = variant.into_iter().fold(gpu, Gpu::with_variant);
             let env = Env::gpu(gpu).require_contract(contract).map_err(to_py_err)?;
             let perform = |operation: EngineOperation<'_>, buffer: Option<Buffer>| {
@@ -111,6 +118,8 @@ pub(super) unsafe fn execute(
             let bytes = unsafe { selection.apply(WorkspaceBytesAction(&env)) }
                 .map_err(|error| to_py_err_with_rows(&error, row_labels))?;
             let placeholder_workspace = Buffer { address: 0, len: bytes, dtype: KeyType::U8 };
+            // If overlapping rows would need too much workspace, process them in groups. See the module
+            // `windows`.
             let may_group =
                 operation == EngineOperation::Run || operation == EngineOperation::Plan && variant.is_none();
             if may_group && selection.needs_groups(bytes) && !is_capturing(env.engine()) {
@@ -146,7 +155,8 @@ pub(super) unsafe fn execute(
 }
 
 /// Works like [`execute`], for rows that are not evenly spaced. If the rows are split into
-/// [runs](super::uneven::RowRuns), every operation except `Run` looks only at the first run.
+/// [runs](super::uneven::RowRuns), which take one engine call each, only [`EngineOperation::Run`] covers all
+/// of them. The other operations look only at the first.
 ///
 /// # Safety
 ///
@@ -251,6 +261,9 @@ impl<'a> RequestAction<'a, DeviceMemory> for WorkspaceBytesAction<'_> {
 }
 
 /// Performs an operation on a GPU. The second field is the workspace.
+///
+/// If the stream is being captured, [`EngineOperation::Run`] records the call in the graph. Whoever creates
+/// the action must then ensure that the engine and all buffers outlive the graph's launches.
 pub(super) struct GpuAction<'a>(
     pub(super) &'a Env<Gpu>,
     pub(super) Option<BorrowedOutput<'a, u8, DeviceMemory>>,

@@ -19,11 +19,11 @@ use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 use std::ops::Range;
 
-/// The number of keys that a group may always reserve, however small `x` is. Copying that many keys takes
-/// longer than a launch.
+/// The number of keys that a group may always reserve, however small `x` is. Smaller groups would not pay
+/// off, because each one adds launches. Copying this many keys takes longer than a launch.
 const MIN_GROUP_CAPACITY: usize = 1 << 21;
 
-/// The maximum size of a key and its index in the workspace.
+/// The maximum size of a key and its index in the workspace: 8 bytes and 4 bytes.
 const WORKSPACE_BYTES_PER_KEY: usize = 12;
 
 /// Consecutive rows that are processed by one engine call.
@@ -34,7 +34,8 @@ pub(super) struct WindowGroup {
 }
 
 impl RawSelection<'_> {
-    /// Returns the maximum number of keys for which one group may reserve workspace.
+    /// Returns the maximum number of keys for which one group may reserve workspace: twice the size of `x`,
+    /// but at least [`MIN_GROUP_CAPACITY`].
     fn group_capacity(&self) -> usize {
         MIN_GROUP_CAPACITY.max(2 * self.keys.len)
     }
@@ -67,6 +68,7 @@ impl RawSelection<'_> {
         let [begins, ends] = self.ragged.and_then(RaggedRows::windows).expect("only windows need groups");
         // Copies a buffer to the host, and returns a function from a row to its entry.
         let download_positions = |buffer: Buffer| {
+            // One `u64` per entry is large enough, and aligned, for each of the three dtypes.
             let mut host_copy = try_filled_vec(0u64, buffer.len).map_err(to_py_err)?;
             // SAFETY: `buffer` holds the begins or the ends, which the caller guarantees to be alive on this
             // device.
@@ -82,7 +84,8 @@ impl RawSelection<'_> {
         let row_count = begins.len.min(ends.len);
         let begin = download_positions(begins)?;
         let end = download_positions(ends)?;
-        // These lengths are at least as large as those that a kernel computes after clamping.
+        // A kernel also clamps each begin and end to the array, which can only shorten a row. These lengths
+        // are therefore upper bounds on the kernel's.
         let max_length = self.max_row_length() as i128;
         let lengths = (0..row_count).map(|row| (end(row) - begin(row)).clamp(0, max_length) as usize);
         Ok(group_rows(lengths, self.group_capacity()))

@@ -19,14 +19,15 @@ use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 
-/// The reason that a plan reports if it uses the variant that the engine is pinned to.
-const PINNED_VARIANT_REASON: &str = "the least time by measurement";
+/// The reason that a plan reports if it uses the variant that [`Gpu::with_variant`] has forced.
+const FORCED_VARIANT_REASON: &str = "the least time by measurement";
 /// The initial value of the outputs, which differs from every index and from the padding.
 const UNWRITTEN: i32 = -2;
 
 /// The fields of the Python class `IndexerCase` in `_commands/servers.py`.
 #[derive(FromPyObject)]
 struct IndexerCase {
+    /// The number of keys that `keys` holds for each row, which is at least the row's length.
     width: usize,
     k: usize,
     keys: PyBackedBytes,
@@ -35,6 +36,7 @@ struct IndexerCase {
     page_size: usize,
     page_table: Vec<Vec<i32>>,
     page_rows: Option<Vec<i32>>,
+    /// Whether each row's items are ordered by their index. Otherwise they may be in any order.
     is_ascending: bool,
 }
 
@@ -56,11 +58,11 @@ pub(crate) fn trial_of_indexer(
         let variant = variant.map(parse_variant).transpose()?;
         let case = case.extract::<IndexerCase>()?;
         let gpu = ordinal.map(|ordinal| server_engine(py, ordinal, variant)).transpose()?;
-        let is_pinned = variant.is_some();
+        let is_forced = variant.is_some();
         run_without_gil(
             py,
             gpu,
-            |gpu| with_type!(dtype, K in [F32 f32, BF16 bf16] => case.run::<K>(gpu, is_pinned)),
+            |gpu| with_type!(dtype, K in [F32 f32, BF16 bf16] => case.run::<K>(gpu, is_forced)),
         )
     })
 }
@@ -70,11 +72,13 @@ fn parse_variant(name: &str) -> PyResult<Variant> {
     Variant::from_name(name).ok_or_else(unknown)
 }
 
-/// Returns an engine that is set up as in a server: it uses dependent launches, and counters for divided
-/// launches.
+/// Returns an engine that is set up as in an inference server: it uses programmatic dependent launch, and
+/// [counters](crate::counters) that need no clearing. If `variant` is given, the engine uses it for every
+/// call that it supports.
 fn server_engine(py: Python<'_>, ordinal: usize, variant: Option<Variant>) -> PyResult<Gpu> {
     let gpu = default_stream_gpu(py, ordinal)?.with_dependent_launches();
-    let gpu = engine_with_counters(&gpu, Device::Gpu(ordinal), 0).map_err(to_py_err)?;
+    let default_stream = 0;
+    let gpu = engine_with_counters(&gpu, Device::Gpu(ordinal), default_stream).map_err(to_py_err)?;
     Ok(variant.into_iter().fold(gpu, Gpu::with_variant))
 }
 
@@ -82,7 +86,7 @@ impl IndexerCase {
     fn run<K: Key + DeviceRepr>(
         &self,
         gpu: Option<Gpu>,
-        is_pinned: bool,
+        is_forced: bool,
     ) -> BackendResult<Option<IndexerTrialResult>> {
         let rows = self.lengths.len();
         let pages_per_row = self.page_table.first().map_or(0, Vec::len);
@@ -118,7 +122,7 @@ impl IndexerCase {
             let mut second_workspace = backend.upload(&zeros)?;
             let first = first.workspace(&mut first_workspace);
             let plan = first.plan(&env)?;
-            if is_pinned && matches!(&plan.engine, EnginePlan::Gpu(plan) if plan.why != PINNED_VARIANT_REASON) {
+            if is_forced && matches!(&plan.engine, EnginePlan::Gpu(plan) if plan.why != FORCED_VARIANT_REASON) {
                 return Ok(None);
             }
             first.run(&env)?;

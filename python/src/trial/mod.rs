@@ -3,6 +3,14 @@
 //! and lists.
 //!
 //! The parameter `ordinal` of a trial selects the GPU, and `None` selects the CPU.
+//!
+//! | module | subject |
+//! | --- | --- |
+//! | `selection` | a selection, optionally with a forced kernel family |
+//! | `indexer` | the selection for sparse attention that inference servers make |
+//! | `jobs` | sampling, filtering, log-probabilities and routing |
+//! | `rows` | merging, sparsifying and mask packing |
+//! | `backend` | making the same call on a GPU and on the CPU |
 
 mod backend;
 pub(crate) mod indexer;
@@ -38,6 +46,7 @@ pub(crate) fn describe(py: Python<'_>, ordinal: usize) -> PyResult<String> {
         unsafe { sys::cuDriverGetVersion(&raw mut version) };
         let capability = gpu.compute_capability();
         let code = gpu.kernel_code();
+        // The driver encodes its version as 1000 × major + 10 × minor.
         let major = version / 1000;
         let minor = version % 1000 / 10;
         Ok(format!(

@@ -28,6 +28,7 @@ pub(crate) struct SelectionCase {
     keys: Vec<u8>,
     lengths: Option<Vec<u32>>,
     mask: Option<Vec<u32>>,
+    /// Whether ties go to the larger index instead of the smaller one.
     prefers_larger: bool,
     is_sorted: bool,
     by_magnitude: bool,
@@ -36,7 +37,8 @@ pub(crate) struct SelectionCase {
 /// The description of the kernels, the bytes of the values, and the indices.
 type SelectionTrialResult = (String, Vec<u8>, Vec<i32>);
 
-/// Makes the selection. Returns `None` if `family` is given but does not support the case.
+/// Runs the selection that `case`, a [`SelectionCase`] with a `dtype`, describes. Returns `None` if `family`
+/// is given but does not support the case.
 #[pyfunction]
 pub(crate) fn trial(
     case: &Object<'_>,
@@ -71,6 +73,7 @@ impl SelectionCase {
             ordering: if self.is_sorted { OutputOrdering::StableSorted } else { OutputOrdering::Unsorted },
             ..Contract::DEFAULT
         };
+        // Without a GPU, pass an error in its place, which makes the library choose its CPU engine.
         let env = Env::new(BestAvailable::with(gpu.ok_or(Error::NoDriver))).require_contract(contract)?;
         let keys: Vec<K> = self.keys.chunks_exact(size_of::<K>()).map(bytemuck::pod_read_unaligned).collect();
         let (mut values, mut indices) = (vec![K::zeroed(); rows * k], vec![0; rows * k]);

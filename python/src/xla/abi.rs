@@ -20,9 +20,11 @@ pub(super) const MINOR_VERSIONS: RangeInclusive<c_int> = 1..=6;
 
 /// A pointer to an error object that XLA has created, or null for success.
 pub(super) type Status = *mut c_void;
+/// A function of XLA's C interface, which takes all its arguments in one structure.
 type Function<Arguments> = unsafe extern "C" fn(*mut Arguments) -> Status;
 pub(super) type Handler = Function<XLA_FFI_CallFrame>;
 
+/// Declares the constants and the C structures, and generates [`layout`] from the same declarations.
 macro_rules! declare {
     (
         $(const $constant:ident = $value:literal;)*

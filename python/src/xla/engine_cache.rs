@@ -18,6 +18,7 @@ static CONTEXTS: Mutex<BTreeMap<usize, ContextCache>> = Mutex::new(BTreeMap::new
 struct ContextCache {
     /// The engine of each stream, by the stream's handle. The engines share their loaded kernels.
     engines: BTreeMap<usize, Gpu>,
+    /// The calls whose kernels have been loaded in this context.
     prepared_calls: HashSet<CallSignature>,
 }
 
@@ -28,6 +29,8 @@ pub(super) struct XlaStream {
 }
 
 impl XlaStream {
+    /// Looks up the context of the stream `handle`.
+    ///
     /// # Safety
     ///
     /// `handle` must be a stream that XLA has created. It must stay alive while the result, or an engine

@@ -19,7 +19,8 @@ use std::sync::LazyLock;
 pub(super) const LAX_TOP_K_CONTRACT: Contract =
     Contract { ordering: OutputOrdering::StableSorted, ..Contract::DEFAULT };
 
-/// The engine for all calls on the CPU. If no thread pool can be started, it runs on XLA's calling thread.
+/// The engine for all calls on the CPU, with one thread per core. If no thread pool can be started, it runs
+/// on XLA's calling thread.
 static CPU_ENGINE: LazyLock<Result<Cpu, Error>> =
     LazyLock::new(|| Cpu::with_threads(0).or_else(|_| Cpu::with_threads(1)));
 
@@ -28,7 +29,7 @@ fn unexpected_stage(frame: &CallFrame<'_>) -> HandlerError {
     HandlerError::Message(XLA_FFI_Error_Code_INVALID_ARGUMENT, text)
 }
 
-/// Runs a call on the CPU.
+/// Runs a call on the CPU. It selects along the last axis, or along the one before it if `COLUMNS` is true.
 ///
 /// # Safety
 ///
@@ -54,7 +55,8 @@ enum GpuStage {
 }
 
 /// Loads the kernels when XLA initialises a program, and enqueues them when XLA executes the program or
-/// records it in a graph.
+/// records it in a graph. The call selects along the last axis, or along the one before it if `COLUMNS` is
+/// true.
 ///
 /// Kernels must be loaded in advance, because loading may synchronise the device. In the middle of a
 /// multi-GPU program, that could deadlock with a collective that waits for this GPU. During a graph capture,
@@ -100,7 +102,8 @@ pub(super) unsafe fn handle_cuda_call<const COLUMNS: bool>(
 unsafe fn run_gpu_stage<K: Key>(stage: GpuStage, call: &CustomCall, gpu: Gpu) -> Result<(), Error> {
     let env = Env::gpu(gpu).require_contract(LAX_TOP_K_CONTRACT)?;
     // SAFETY: the caller guarantees that the buffers are on the engine's device, and that `K` is the key
-    // type. XLA writes and frees its buffers in the order of the stream.
+    // type. XLA writes and frees its buffers in the order of the stream. The GPU engine rejects unaligned or
+    // overlapping buffers before it accesses them.
     let mut request = unsafe { call.to_request::<K, DeviceMemory>() };
     if let Some(workspace) = call.workspace() {
         // SAFETY: the workspace is one of the call's results, so it is on the engine's device, and XLA

@@ -49,7 +49,7 @@ pub(crate) fn xla_layout() -> Vec<(String, usize)> {
     abi::layout()
 }
 
-/// The entry point that XLA calls for the CPU.
+/// The entry point that XLA calls for the CPU. `COLUMNS` is the `for_columns` of [`xla_handlers`].
 ///
 /// # Safety
 ///
@@ -59,7 +59,7 @@ unsafe extern "C" fn cpu_handler<const COLUMNS: bool>(frame: *mut XLA_FFI_CallFr
     unsafe { dispatch_frame(frame, handlers::handle_cpu_call::<COLUMNS>) }
 }
 
-/// The entry point that XLA calls for CUDA.
+/// The entry point that XLA calls for CUDA. `COLUMNS` is the `for_columns` of [`xla_handlers`].
 ///
 /// # Safety
 ///

@@ -40,9 +40,11 @@ pub(crate) fn xla_workspace_bytes(dtype: &str, rows: u64, length: u64, k: u64) -
     Ok(planners_for_largest_gpus().filter_map(max_workspace_bytes).max().unwrap_or(0))
 }
 
-/// Returns a workspace size in bytes that is sufficient on every GPU to select along the middle axis of `shape`.
-/// Returns `None` if the call would not use the column kernel. XLA then transposes the operand, because it can
-/// fuse that copy with other operations.
+/// Returns a workspace size in bytes that is sufficient on every GPU to select along the middle axis of
+/// `shape`.
+///
+/// Returns `None` if the call would not use the column kernel, which reads such an axis in place. The caller
+/// then has XLA transpose the operand, because XLA can fuse that copy with other operations.
 #[pyfunction]
 pub(crate) fn xla_column_workspace_bytes(dtype: &str, shape: [u64; 3], k: u32) -> PyResult<Option<u64>> {
     let (key_width, [outer, length, inner]) = (parse_key_type(dtype)?.width(), shape);
@@ -51,9 +53,11 @@ pub(crate) fn xla_column_workspace_bytes(dtype: &str, shape: [u64; 3], k: u32) -
         && (1..=length.min(ColumnParams::MAX_K.into())).contains(&k.into())
         && outer.saturating_mul(inner).max(length) <= i32::MAX as u64
         && inner * u64::from(key_width.bytes()) <= Columns::MAX_STRIDE_BYTES;
+    // These numbers can overflow only for an unsupported call, for which they are not used.
     let (count, adjacent) = (outer.wrapping_mul(inner) as u32, inner as u32);
     let columns = Columns { key_width, count, adjacent, len: length as u32, items: k };
-    if !is_supported || !columns.is_faster(false) {
+    let has_mask = false;
+    if !is_supported || !columns.is_faster(has_mask) {
         return Ok(None);
     }
     let workspace_sizes =
@@ -70,6 +74,7 @@ fn parse_key_type(dtype: &str) -> PyResult<KeyType> {
 
 /// Returns a planner for each architecture that the library knows, each for a GPU with [`MAX_SM_COUNT`] SMs.
 fn planners_for_largest_gpus() -> impl Iterator<Item = Planner> {
+    // Try every possible version number. `limits` returns `None` for those that the library does not know.
     let capabilities =
         (0..=u8::MAX).flat_map(|major| (0..=9).map(move |minor| ComputeCapability::new(major, minor)));
     capabilities.filter_map(|capability| {
