@@ -6,8 +6,8 @@
 //! borrows those buffers as the library's job, which `run_job!` runs on the CPU or on a GPU.
 
 /// Runs the job `$call` on the engine of `$framework`, with the GIL released. Evaluates to a `Result` with
-/// the library's error. Within `$call`, the type `$M` is the engine's kind of memory. A failure before the job
-/// starts, such as in allocating the workspace, returns a `PyErr` from the enclosing function instead.
+/// the library's error. Within `$call`, the type `$M` is the engine's kind of memory. A failure before the
+/// job starts, such as in allocating the workspace, returns a `PyErr` from the enclosing function instead.
 ///
 /// The optional parts are:
 ///
