@@ -170,7 +170,7 @@ pub(super) unsafe fn enqueue<K: Key>(
                         mode,
                     };
                     // SAFETY: the caller guarantees the conditions for a capture, and `ShardWorkspaceLayout`
-                    // has sized the regions for `layout`. `check_buffers` has made the context current.
+                    // has sized the regions for `layout`.
                     unsafe { copier.copy_samples::<K>(lists, sample_keys) }?;
                     state.begin_exchange();
                     // SAFETY: the region is part of the workspace, which only this call uses.
@@ -296,7 +296,6 @@ impl LocalListCopier<'_> {
     ///
     /// # Safety
     ///
-    /// * The engine's context must be current.
     /// * `lists` must hold this rank's lists, and `sample_keys` must have space for the samples of all ranks
     ///   and segments.
     /// * If `self.mode` is [`LaunchMode::Captured`], the conditions of [`Gpu::capture`] apply to all regions.
@@ -316,7 +315,7 @@ impl LocalListCopier<'_> {
         let pitch = ranks as usize * max_per_list;
         let call = self.copy_call::<K>(keys.view(), step, local_slots.view_mut(), PayloadOut::None, pitch);
         // SAFETY: each output row has `max_per_list` slots for this rank, and no list has more samples. The
-        // caller guarantees that the context is current, and the conditions for a capture.
+        // caller guarantees the conditions for a capture.
         unsafe { self.gpu.copy_shard_candidates(call, None, self.mode) }
     }
 
@@ -326,7 +325,6 @@ impl LocalListCopier<'_> {
     ///
     /// # Safety
     ///
-    /// * The engine's context must be current.
     /// * The regions must have the sizes that [`ShardWorkspaceLayout`] gives them.
     /// * `list_lengths_address` must point to a device copy of [`CandidateLayout::list_lengths`], which stays
     ///   live until the copy has completed.
@@ -364,8 +362,7 @@ impl LocalListCopier<'_> {
             candidate_counts: counts.address,
         };
         // SAFETY: each output row has `row_len` slots, which is enough for the candidates of all ranks. The
-        // caller guarantees that the context is current, that the addresses in `shard_samples` are valid, and
-        // the conditions for a capture.
+        // caller guarantees that the addresses in `shard_samples` are valid, and the conditions for a capture.
         unsafe { self.gpu.copy_shard_candidates(call, Some(shard_samples), self.mode) }
     }
 }
