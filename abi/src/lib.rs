@@ -10,8 +10,8 @@
 //! | [`key_order`] | the order of keys |
 //! | [`logits`] | the conversion of logits to probabilities |
 //! | [`sampling`] | the arithmetic that decides which token is sampled |
-//! | [`layout`] | how many keys fit in shared memory |
-//! | [`partition`] | which block of a cluster works on which keys |
+//! | [`layout`] | how many keys fit in the shared memory of the cluster radix kernel |
+//! | [`partition`] | which block of the cluster radix kernel works on which keys |
 //! | [`policy`] | the kernels' tuning constants and memory layouts |
 //! | [`arch`] | the capabilities and limits of each GPU architecture |
 //! | [`selector`] | which backend handles a request |

@@ -1,7 +1,8 @@
 //! Arithmetic on logits that gives the same bits on the CPU and on every GPU.
 //!
-//! The `exp` functions of CPU and GPU libraries round differently. The functions here use only addition,
-//! multiplication and division, whose results IEEE 754 defines exactly.
+//! The `exp` functions of CPU and GPU libraries round differently. The functions here use only integer
+//! operations and floating-point addition, multiplication and division, whose results IEEE 754 defines
+//! exactly.
 
 /// Converts the bits of a logit to `f32`. The logit is an `f32` if `bytes` is 4, and otherwise a `bf16` or an
 /// `f16`, depending on `is_bf16`.
@@ -114,6 +115,9 @@ pub const fn softmax_term(logit: f32, best: f32) -> f32 {
 #[must_use]
 #[inline(always)]
 pub const fn sigmoid(logit: f32) -> f32 {
+    // For a negative logit, this uses the equivalent e^logit / (1 + e^logit), so the exponential cannot
+    // overflow. The numerator and the denominator are both scaled by 2^64, so only the quotient can be
+    // subnormal.
     let scaled_exp = exp_neg_times_2_pow_64(logit.abs());
     (if logit >= 0.0 { TWO_POW_64 } else { scaled_exp }) / (TWO_POW_64 + scaled_exp)
 }
@@ -136,8 +140,8 @@ pub const fn ln(x: f32) -> f32 {
     exponent * core::f32::consts::LN_2 + ln_1p_series(fraction)
 }
 
-/// Returns ln `x` as two floats whose sum is more precise than [`ln`]. The absolute error is at most 2e-7,
-/// however large the result is.
+/// Returns ln `x`, for a finite `x` ≥ 1, as two floats whose sum is more precise than [`ln`]. The absolute
+/// error is at most 2e-7, however large the result is.
 #[must_use]
 #[inline(always)]
 pub const fn ln_as_two_floats(x: f32) -> [f32; 2] {
@@ -150,6 +154,8 @@ pub const fn ln_as_two_floats(x: f32) -> [f32; 2] {
 #[inline(always)]
 pub const fn ln_of_one_plus(x: f32) -> f32 {
     let (exponent, fraction) = exponent_and_fraction(1.0 + x);
+    // If the exponent is 0, the fraction is `x` without the low bits that `1.0 + x` has rounded away, so `x`
+    // itself is more precise.
     exponent * core::f32::consts::LN_2 + ln_1p_series(if exponent == 0.0 { x } else { fraction })
 }
 
@@ -166,6 +172,7 @@ const fn exponent_and_fraction(x: f32) -> (f32, f32) {
 pub const fn sqrt_softplus(logit: f32) -> f32 {
     // For very negative logits the result is e^(logit / 2), which is computed directly. Taking the root of
     // the softplus would not work, because the softplus underflows long before its root does.
+    // For the other logits, the softplus is max(logit, 0) + ln(1 + e^−|logit|), which cannot overflow.
     let exponential = exp_neg(if logit < EXPONENTIAL_TAIL_LOGIT { -0.5 * logit } else { logit.abs() });
     let softplus = (if logit > 0.0 { logit } else { 0.0 }) + ln_1p_series(exponential);
     // The fast inverse square root: halving and negating the exponent gives 1 / √softplus to four bits, and
@@ -175,6 +182,8 @@ pub const fn sqrt_softplus(logit: f32) -> f32 {
     inverse_root *= 1.5 - half_softplus * inverse_root * inverse_root;
     inverse_root *= 1.5 - half_softplus * inverse_root * inverse_root;
     let root = softplus * inverse_root;
+    // The third Newton step is applied to the root itself. The steps do not work for an infinite softplus,
+    // which is its own root.
     let root = if softplus == f32::INFINITY {
         softplus
     } else {

@@ -20,8 +20,7 @@ impl Direction {
     /// [`Smallest`](Self::Smallest).
     ///
     /// The mask applies to keys that have been mapped to unsigned integers in an order-preserving way. After
-    /// an XOR with the mask, the better of two keys has the smaller value in either direction. A radix pass
-    /// uses the low bits of the mask to reverse the order of its buckets.
+    /// an XOR with the mask, the better of two keys has the smaller value in either direction.
     #[must_use]
     pub const fn mask(self) -> u64 {
         match self {

@@ -24,7 +24,8 @@
 //!
 //! In this module, an ordered key ascends with the key. Once the direction and the [order of NaNs](NanOrder)
 //! have been applied, so that the best key is the smallest, it is called a [*rank*](Ranking). The kernels and
-//! their parameters use the term *ordered key* for that rank.
+//! their parameters use the term *ordered key* for that rank. The CPU engine's own ranks run the other way:
+//! its best key has the largest rank.
 
 mod direction;
 mod key_bits;

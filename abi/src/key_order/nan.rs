@@ -22,7 +22,7 @@ impl NanOrder {
     /// All four NaN orders.
     pub const ALL: [Self; 4] = [Self::BySignAndPayload, Self::Largest, Self::Smallest, Self::Last];
 
-    /// Returns the offset that moves NaNs to their place in this order.
+    /// Returns the offset that moves NaNs to their position in this order.
     ///
     /// The offset is added, with wraparound at the width of the key, to an *ordered key*: a key that has been
     /// mapped to an unsigned integer in an order-preserving way.
@@ -49,8 +49,9 @@ pub struct Ranking {
     pub key_type: KeyType,
     /// Whether the largest or the smallest keys are the best.
     pub direction: Direction,
-    /// The offset that turns an ordered key into its rank. It is added after the direction has been applied,
-    /// and wraps around at the key width.
+    /// The offset that moves NaNs to their position. A key's rank is its [ordered key](super::KeyMasks),
+    /// XORed with the [direction's mask](Direction::mask), plus this offset. The sum wraps around at the key
+    /// width.
     pub shift: u64,
 }
 
@@ -76,6 +77,7 @@ impl Ranking {
         let sign_bit = mask / 2 + 1;
         let middle = if matches!(self.key_type.kind(), KeyKind::Unsigned) { 0 } else { sign_bit };
         // A shift with its sign bit set is negative, and so moves the smallest ranks across the lower end.
+        // Without a shift, `Largest` uses the smallest rank, because it inverts the bits of the ordered key.
         let uses_smallest_rank = if self.shift == 0 {
             matches!(self.direction, Direction::Largest)
         } else {

@@ -1,4 +1,4 @@
-//! The layout of the part of shared memory whose size does not depend on the launch.
+//! The layout of the part of a cluster radix block's shared memory whose size does not depend on the launch.
 
 use crate::arch::MAX_CLUSTER_WIDTH;
 use crate::key_order::KeyWidth;
@@ -7,10 +7,10 @@ use crate::policy::ClusterPolicy;
 /// The byte offsets of the parts of a block's shared memory whose size does not depend on the launch.
 ///
 /// All blocks of a cluster use the same layout, so a block finds another block's parts at the same offsets.
-/// The parts are in descending order of alignment, to avoid padding.
+/// Every part starts at a multiple of 16 bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct FixedRegion {
-    /// Offset of the barriers for bulk copies: two 8-byte barriers for each of the
+    /// Offset of the `mbarrier` objects for bulk copies: two of 8 bytes for each of the
     /// [`pipeline_stages`](ClusterPolicy::pipeline_stages).
     pub barriers: u32,
     /// Offset of the block's shared state, which takes [`STATE_BYTES`](Self::STATE_BYTES); a multiple of 16.
@@ -18,7 +18,7 @@ pub struct FixedRegion {
     /// Offset of the histogram; a multiple of 16. It has one `u32` for each bucket, including the
     /// [discard bucket](Self::DISCARD_BINS).
     pub histogram: u32,
-    /// Offset of the *head*, the unaligned keys before the first chunk; a multiple of 16.
+    /// Offset of the *head*, the unaligned keys before a segment's first [chunk](super); a multiple of 16.
     pub head_edge: u32,
     /// Offset of the *tail*, the unaligned keys after the last chunk; a multiple of 16.
     pub tail_edge: u32,

@@ -1,9 +1,8 @@
-//! Computes how many keys fit in the shared memory of a thread block.
+//! Computes how many keys fit in the shared memory of a block of the cluster radix kernel.
 //!
-//! Rust has no static shared memory, so a block of the cluster radix kernel takes everything from one
-//! *budget* of dynamic shared memory. The parts of a fixed size come first ([`FixedRegion`]). The remainder
-//! is divided into *stages*, each of which holds one *chunk* of keys. The keys in all stages are the block's
-//! *tile*.
+//! Rust has no static shared memory, so the block takes everything from one *budget* of dynamic shared
+//! memory. The parts of a fixed size come first ([`FixedRegion`]). The remainder is divided into *stages*,
+//! each of which holds one *chunk* of keys. The keys in all stages are the block's *tile*.
 //!
 //! ```text
 //! | fixed region | pad | stage 0 | stage 1 | … | stage m−1 | unused |
@@ -16,7 +15,7 @@
 //! base address of dynamic shared memory is less strictly aligned. The layout therefore reserves the largest
 //! padding that any base could need, and [`TileGeometry::stages_base`] computes the actual address.
 //!
-//! All sizes are 64-bit numbers of bytes, unless the name says keys, chunks or stages.
+//! All sizes are in bytes, unless the name says keys, chunks or stages.
 
 mod fixed;
 
@@ -41,7 +40,7 @@ pub struct TileGeometry {
     pub load_align_bytes: u64,
     /// Size of one key: 1, 2, 4 or 8.
     pub key_bytes: u64,
-    /// Alignment of a key: a power of two. It exceeds `load_align_bytes` only for over-aligned keys.
+    /// Alignment of a key: a power of two. For every supported key type, it equals `key_bytes`.
     pub key_align_bytes: u64,
 }
 
@@ -154,14 +153,14 @@ impl SmemBlockTileLayout {
         self.stages.saturating_mul(self.geometry.chunk_keys())
     }
 
-    /// Returns the maximum length of a segment that fits in the shared memory of a cluster of `width` blocks,
-    /// for any start address.
+    /// Returns the maximum length of a segment that fits in the shared memory of a cluster of `cluster_width`
+    /// blocks, for any start address.
     ///
     /// This is the capacity of all stages, plus the longest possible unaligned tail. Some longer segments fit
     /// too, if their start is unaligned, because the head is stored outside the stages.
     #[must_use]
-    pub const fn resident_capacity(self, width: u64) -> u64 {
-        let in_stages = self.block_tile_capacity().saturating_mul(arith::max(width, 1));
+    pub const fn resident_capacity(self, cluster_width: u64) -> u64 {
+        let in_stages = self.block_tile_capacity().saturating_mul(arith::max(cluster_width, 1));
         in_stages.saturating_add(self.geometry.line_keys().saturating_sub(1))
     }
 }

@@ -4,7 +4,7 @@ use super::{Flags, KernelParams};
 use crate::key_order::{Direction, KeyKind, Ranking};
 
 /// Maps a key of any width to an ordered key, which is smaller for a better key. The mapping includes the
-/// direction, the order of NaNs, and magnitudes.
+/// direction, the order of NaNs, and whether keys are compared by magnitude.
 ///
 /// A key's ordered key is the [ordered key of zero](Ranking::zero), plus or minus the key's distance from
 /// zero in bit patterns. Among keys with the same top bit, that is an affine function of the bits, so it
@@ -41,7 +41,8 @@ impl ColumnOrder {
         // The magnitude of a negative float is its bits minus the sign bit. Modulo the width of the key,
         // adding the sign bit is the same as subtracting it, so this addend works in either direction.
         let zero_minus_sign_bit = zero.wrapping_add(width.sign_bit());
-        // The function for keys whose top bit is set.
+        // This is the function for keys whose top bit is set. Its factor is negated where larger bits mean a
+        // smaller value: for negative floats, and for the magnitudes of negative integers.
         let (factor, addend) = match (call.key_type.kind(), by_magnitude) {
             (KeyKind::Float, false) => (direction_factor.wrapping_neg(), zero_minus_sign_bit),
             (KeyKind::Float, true) => (direction_factor, zero_minus_sign_bit),

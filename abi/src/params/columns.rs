@@ -11,13 +11,13 @@ use super::{AxisStrides, ColumnOrder, Divisor, KernelParams};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct ColumnParams {
-    /// The call. Of its options, the kernel applies only the mask.
+    /// The parameters of the whole call. Of its [options](super::Options), the kernel applies only the mask.
     pub call: KernelParams,
-    /// The order of the keys.
+    /// The mapping from keys to ordered keys.
     pub order: ColumnOrder,
     /// Where the segments start, in elements, if the call selects along an axis.
     pub axis: SegmentStarts,
-    /// A mask of booleans, which takes the place of the call's bitmask.
+    /// A mask with one byte per key. If it is present, the kernel uses it instead of the call's bitmask.
     pub booleans: BooleanMask,
     /// Device address of the keys that [`ColumnPass::Parts`] writes and [`ColumnPass::Merge`] reads. Item `j`
     /// of part `p` of segment `s` is element `(p * items_per_part + j) * num_segments + s`.
@@ -50,9 +50,9 @@ impl ColumnParams {
     /// The maximum of [`keys_per_block`](Self::keys_per_block) for 8-bit and 16-bit keys. Such a key shares a
     /// 32-bit register with its position, so the position has only 16 bits.
     pub const MAX_NARROW_KEYS: u32 = u16::MAX as u32;
-    /// The flag of a used slot among the [partial indices](Self::partial_indices). The highest byte of an
-    /// index is then nonzero only in a used slot, so the second launch can read these bytes as a
-    /// [`BooleanMask`].
+    /// The bit that is set in a [partial index](Self::partial_indices) if its slot holds an item. The highest
+    /// byte of a partial index is then nonzero exactly in the used slots, so the second launch can read these
+    /// bytes as a [`BooleanMask`].
     pub const USED_SLOT: u32 = 1 << 31;
 
     /// Returns the dynamic shared memory of a block, in bytes, in which every thread can store its list.
@@ -116,7 +116,7 @@ pub struct SegmentStarts {
 }
 
 impl SegmentStarts {
-    /// Prepares the strides of an axis.
+    /// Converts `AxisStrides`, and precomputes the reciprocal of their inner size.
     #[must_use]
     pub const fn new(AxisStrides { outer_stride, inner_stride, inner_size, .. }: AxisStrides) -> Self {
         Self { outer_stride, inner_stride, inner_size: Divisor::new(inner_size), reserved: 0 }

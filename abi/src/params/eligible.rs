@@ -1,8 +1,8 @@
 //! Parameters for calls in which only some keys are *eligible* for selection.
 //!
 //! Unless the selection kernel handles eligibility itself, such a call takes three steps. One kernel
-//! *collects* the eligible keys in the workspace, an ordinary selection runs on the collected keys, and a
-//! last kernel writes the items.
+//! *collects* the eligible keys in the workspace (the *compaction*), an ordinary selection runs on the
+//! collected keys, and a last kernel writes the items.
 
 use super::{AxisStrides, KernelParams, TableRows};
 use crate::key_order::Magnitude;
@@ -119,7 +119,7 @@ pub struct CollectParams {
 }
 
 /// Parameters of the kernel `write_items`, which writes the output rows for items that an earlier launch has
-/// selected.
+/// selected. With [`sorts_in_block`](Self::sorts_in_block), the kernel selects the items itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct WriteItemsParams {

@@ -13,23 +13,25 @@ use crate::sanitize;
 
 /// Parameters of the serving kernel's fast path.
 ///
-/// The fast path supports rows of contiguous floats with any alignment, one `k` for all rows, and no mask.
-/// The output may be unsorted, in index order, or sorted by key. Indices may get an offset, or be translated
-/// by a page table. The output indices and all integer arrays in device memory must have 32 or 64 bits.
+/// The fast path supports rows of contiguous floats with any alignment, one `k` for all rows that the host
+/// knows, and no mask. The output may be unsorted, in index order, or sorted by key. Indices may get an
+/// offset, or be translated by a page table. The output indices and all integer arrays in device memory must
+/// have 32 or 64 bits.
 ///
 /// Some fields duplicate [`KernelParams`], so that the fast path reads two or three lines of the constant
 /// cache instead of eight. The order of the fields matters: with
-/// [direct addressing](FastPathFlags::DIRECT_ADDRESSING), a short row needs only the first 112 bytes, which
-/// take two lines.
+/// [direct addressing](FastPathFlags::DIRECT_ADDRESSING), a short row with 32-bit indices needs only the
+/// first 112 bytes, which take two lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct FastPathParams {
-    /// Number of items per output row. It is 0 if the launch skips the fast path. In that case, the only
-    /// valid part of this struct is the flag [`FastPathFlags::ASSIGNED_BY_LENGTH`].
+    /// Maximum number of items per output row; a row with fewer keys yields fewer. It is 0 if the launch
+    /// skips the fast path. In that case, the only valid part of this struct is the flag
+    /// [`FastPathFlags::ASSIGNED_BY_LENGTH`].
     pub k: u32,
     /// Upper bound on the number of keys in a row.
     pub max_len: u32,
-    /// Device address of the lengths; 0 if every row has `max_len` keys.
+    /// Device address of the rows' lengths; 0 if every row has `max_len` keys.
     pub lengths: u64,
     /// The boolean properties of the call.
     pub flags: FastPathFlags,
@@ -174,8 +176,8 @@ bitflags::bitflags! {
         /// `ByBlockIndex`.
         const ASSIGNED_BY_LENGTH = 1 << 9;
         /// The address of a row follows from the block index alone, because `ASSIGNED_BY_LENGTH`, `STARTS`
-        /// and `ROW_MAP` are all clear. A call with [`UNALIGNED`](Self::UNALIGNED) rows gets this flag only
-        /// if it has neither a page table nor index offsets in device memory.
+        /// and `ROW_MAP` are all clear. The flag is clear nonetheless if `k` is 0, or if the rows are
+        /// [`UNALIGNED`](Self::UNALIGNED) and the call has a page table or index offsets in device memory.
         const DIRECT_ADDRESSING = 1 << 10;
         /// The output indices have 32 bits.
         const NARROW_INDICES = 1 << 11;
@@ -217,8 +219,8 @@ impl FastPathParams {
     pub const KEYS_PER_THREAD: u32 = 16;
     /// Number of histogram buckets for a short row.
     pub const BUCKETS: u32 = 1024;
-    /// The keys in the bucket that contains the k-th key are ranked by comparing them with each other, if
-    /// there are at most this many. Ranking more keys would take longer than another pass.
+    /// Maximum number of keys in the k-th key's bucket that are *ranked*, which means ordered by comparing
+    /// them with each other. Ranking more keys would take longer than another histogram pass.
     pub const MAX_RANKED_KEYS: u32 = 256;
 
     /// Returns the fast path's parameters for `call`.
@@ -252,7 +254,8 @@ impl FastPathParams {
 
         let fill_len = if call.flags.contains(Flags::FILL) { options.fill_len.max(k.into()) } else { 0 };
         let max_len = call.size.max as u32;
-        // Without a page table, a row has one entry if there is an array of offsets, and otherwise none.
+        // Without a page table, a row has one entry of its own if each row has its own offset. Otherwise the
+        // pitch is 0, so that all rows share one offset.
         let entries_per_row = match pages.page_size {
             0 => (offset.form == ScalarForm::DeferredSequence).into(),
             _ => pages.rows.pitch as u32,
@@ -352,13 +355,14 @@ impl FastPathParams {
         self.flags.contains(wide_flag) as u32
     }
 
-    /// Returns the index in the lengths of the length that applies to `row`, and the row's *deficit*: the
-    /// number of keys by which the row is shorter than that length. See [`KernelParams::next_n`].
+    /// Returns which element of the lengths applies to `row`, and the row's *deficit*: the number of keys by
+    /// which the row is shorter than that length. See [`KernelParams::next_n`].
     #[must_use]
     #[inline(always)]
     pub const fn length_index_and_deficit(&self, row: u32) -> (u32, u32) {
-        // This is `row / next_n`, computed as `row * next_n_reciprocal / 2^31`. It is exact because the host
-        // limits the number of rows times `next_n` to 2^31.
+        // This is `row / next_n`, computed as `row * next_n_reciprocal / 2^31`. Doubling `row` makes the
+        // quotient the high word of the product. It is exact because the host limits the number of rows times
+        // `next_n` to 2^31.
         let length_index = (((row << 1) as u64 * self.next_n_reciprocal as u64) >> 32) as u32;
         (length_index, (length_index + 1) * self.next_n - 1 - row)
     }

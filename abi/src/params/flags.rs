@@ -23,7 +23,7 @@ bitflags! {
         /// The selected keys are written. Without this flag, `keys_out` is unused.
         const WRITE_KEYS = 1 << 5;
         /// If a segment yields fewer than `k` items, its output row is padded to `k` with the fill key and
-        /// the fill value or index.
+        /// the fill value or index. [`fill_len`](super::Options::fill_len) can extend the padding beyond `k`.
         const FILL = 1 << 6;
         /// The host has checked all sizes and `k`, so the kernel need not [sanitise](crate::sanitize) them.
         /// The segments are strided rows within the key buffer, the size and `k` are immediates, and `k` is
@@ -32,17 +32,21 @@ bitflags! {
         /// Like `HOST_CHECKED`, except that the sizes are an array of 32-bit integers in device memory. The
         /// host has checked that every row would be within the key buffer even if it had the maximum size.
         const PADDED_ROWS = 1 << 8;
-        /// The items are written in ascending index order. Never set together with `SORTED`. The network
-        /// kernel is the only [plain](super) kernel that supports this flag.
+        /// The items are written in ascending index order. Never set together with `SORTED`. The network and
+        /// column kernels always support this flag. Other selection kernels support it only if they apply the
+        /// [options](super::Options) themselves.
         const BY_INDEX = 1 << 9;
-        /// The selection kernel applies the [options](super::Options) itself.
+        /// The selection kernel applies the [options](super::Options) itself. Only emulated kernels read this
+        /// flag, because on a GPU the choice is made at compile time. The host does not set it for the
+        /// serving, prefill and column kernels.
         const FUSED_OPTIONS = 1 << 10;
         /// The size of a strided segment is its end position: it is measured from the beginning of the row,
         /// not from the segment's start offset. [Plain](super) kernels ignore this flag.
         const LENGTHS_ARE_ENDS = 1 << 11;
         /// Keys are compared by their [absolute values](crate::key_order::Magnitude). The only selection
-        /// kernels that support this flag are the network, grid and serving kernels. For the serving kernel,
-        /// the host encodes the flag in the [`WordKeyOrder`](super::WordKeyOrder).
+        /// kernels that support this flag are the network, grid, serving and column kernels. For the last
+        /// two, the host encodes the flag in a [`WordKeyOrder`](super::WordKeyOrder) or a
+        /// [`ColumnOrder`](super::ColumnOrder).
         const BY_MAGNITUDE = 1 << 12;
     }
 }

@@ -1,13 +1,15 @@
 //! The launch settings that the planner passes to a kernel.
 
 /// The planner's settings for one launch of a selection or sort kernel. Each kernel family reads only the
-/// fields that apply to it.
+/// fields that apply to it. The serving, prefill and column kernels have their settings in their own
+/// parameters instead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct LaunchParams {
     /// Device address of the kernel's part of the workspace, aligned to 16 bytes.
     pub workspace: u64,
-    /// Number of *groups*. A group consists of the blocks that work on one segment.
+    /// For the grid kernel: the number of *groups* in the launch. A group consists of the blocks that work on
+    /// one segment.
     pub groups: u32,
     /// Number of blocks that are launched per segment; at least 1. In a launch with clusters, this is the
     /// cluster width. In a grid kernel, fewer blocks take part if they are not all resident at the same time.
@@ -15,7 +17,8 @@ pub struct LaunchParams {
     /// Maximum number of candidates in a block's list.
     pub candidate_capacity: u32,
     /// Maximum number of selected items that a block can list in shared memory before it sorts or writes
-    /// them. It is 0 if the block writes its items directly.
+    /// them. It is 0 if the block writes its items directly. For a sort within one block, it is the number of
+    /// items that the block can sort.
     pub list_capacity: u32,
     /// Threads per block, for the sort kernels whose block size is not fixed at compile time.
     pub threads: u32,
@@ -34,8 +37,8 @@ pub struct LaunchParams {
     /// For cluster radix: a single block handles segments of up to this many keys, if they fit in its shared
     /// memory.
     pub single_block_max_seg_size: u32,
-    /// For cluster radix: a segment is shared by only as many blocks as can get this many chunks each; at
-    /// least 1.
+    /// For cluster radix: the minimum number of chunks for each block that shares a segment; at least 1. A
+    /// segment with few chunks therefore leaves some blocks of its cluster idle.
     pub min_chunks_per_block: u32,
 }
 

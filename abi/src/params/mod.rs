@@ -181,7 +181,8 @@ pub struct KernelParams {
     pub value_kind: ValueKind,
     /// How the segments are laid out in the key buffer.
     pub segment_form: SegmentForm,
-    /// The type of the keys. Kernels order them by [`key_masks`](Self::key_masks), or by a [`WordKeyOrder`].
+    /// The type of the keys. Kernels order them by [`key_masks`](Self::key_masks), a [`WordKeyOrder`] or a
+    /// [`ColumnOrder`].
     pub key_type: KeyType,
     /// Number of consecutive strided rows that share one element of [`size`](Self::size), as the rows of one
     /// request do in speculative decoding; at least 1. The element is the length of the last of these rows,
@@ -243,7 +244,8 @@ impl KernelParams {
         self.key_masks = self.key_type.of_magnitudes().masks();
     }
 
-    /// Returns the parameters for a selection kernel that applies the options itself.
+    /// Returns the parameters for a selection kernel that applies the options itself, and so needs
+    /// [`Flags::FUSED_OPTIONS`]. The host does not call it for the serving, prefill and column kernels.
     ///
     /// If the call has a [`KeyRewrite`], the kernel rewrites each key as an unsigned integer that already
     /// reflects the key type, the direction and the order of NaNs. The returned parameters therefore ask for
@@ -260,6 +262,6 @@ impl KernelParams {
 }
 
 // The host and the device code are compiled separately, but both targets use the same layout for a `repr(C)`
-// struct of integers.
+// struct of integers. The assertion checks the size on each target.
 assert_impl_all!(KernelParams: Copy, Send, Sync);
 const_assert_eq!(size_of::<KernelParams>(), 616);

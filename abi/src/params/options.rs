@@ -9,7 +9,8 @@ use crate::key_order::{Direction, KeyMasks, KeyType};
 pub struct Options {
     /// Which keys may be selected.
     pub eligibility: Eligibility,
-    /// How the keys are transformed before they are compared, if the call must never select −∞.
+    /// How the keys are transformed before they are compared, if the call must never select −∞. The serving
+    /// and prefill kernels use only its [`skipped_key`](KeyRewrite::skipped_key).
     pub rewrite: KeyRewrite,
     /// How the selected indices are translated before they are written.
     pub index_map: IndexMap,
@@ -136,6 +137,8 @@ impl KeyRewrite {
                     ^ (sign_mask & truncate(self.masks.m1) | truncate(self.masks.m2))
                     ^ truncate(self.direction_mask);
                 let shifted = flipped.wrapping_add(truncate(self.nan_shift)) & all_ones;
+                // The result is decremented above `lower_zero` to merge the two zeros, and is all ones for
+                // the skipped key.
                 let skipped_mask = if bits == truncate(self.skipped_key) { all_ones } else { 0 };
                 K::from_u64(
                     (shifted.wrapping_sub((shifted > truncate(self.lower_zero)).into()) | skipped_mask)

@@ -35,14 +35,14 @@ pub struct PrefillParams {
 }
 
 impl PrefillParams {
-    /// Returns the parameters for `call`. If `has_options` is false, the kernel ignores the call's options,
-    /// and other launches apply them.
+    /// Returns the parameters for `call`. `applies_options` says whether this kernel applies the call's
+    /// options. If it does not, they are left to other launches.
     ///
     /// The planner chooses this kernel only for [calls that it
     /// supports](crate::plan::Problem::supports_prefill).
     #[must_use]
-    pub fn new(mut call: KernelParams, memory: PrefillMemory, has_options: bool) -> Self {
-        if !has_options {
+    pub fn new(mut call: KernelParams, memory: PrefillMemory, applies_options: bool) -> Self {
+        if !applies_options {
             call.options = Options::NONE;
         }
         // The kernel clamps each length to this bound, so a row always fits in shared memory, even if its
@@ -77,7 +77,7 @@ pub struct PrefillRowParams {
     pub lengths: ScalarArray,
     /// The offset of each segment's first key within its row.
     pub starts: ScalarArray,
-    /// Number of items in an output row.
+    /// Maximum number of items per output row; a row with fewer keys yields fewer.
     pub k: u32,
     /// 2^31 / [`next_n`](KernelParams::next_n) (the number of rows that share one length), rounded up. The
     /// kernel multiplies by this reciprocal, because a division would delay the load of the row's length.
@@ -99,12 +99,13 @@ impl PrefillRowParams {
         }
     }
 
-    /// Returns the index in `lengths` of the length that applies to `row`, and the row's *deficit*: the
-    /// number of keys by which the row is shorter than that length. See [`KernelParams::next_n`].
+    /// Returns which element of `lengths` applies to `row`, and the row's *deficit*: the number of keys by
+    /// which the row is shorter than that length. See [`KernelParams::next_n`].
     #[must_use]
     #[inline(always)]
     pub const fn length_index_and_deficit(&self, row: u32, next_n: u32) -> (u32, u32) {
-        // This is `row / next_n`, computed as `row * next_n_reciprocal / 2^31`.
+        // This is `row / next_n`, computed as `row * next_n_reciprocal / 2^31`. Doubling `row` makes the
+        // quotient the high word of the product.
         let length_index = (((row << 1) as u64 * self.next_n_reciprocal as u64) >> 32) as u32;
         (length_index, (length_index + 1) * next_n - 1 - row)
     }
@@ -117,7 +118,8 @@ pub enum IndexMapForm {
     /// An offset, which may be 0, is added to the indices. There is no page table.
     Offset = 0,
     /// The indices are translated by a page table that has an entry for every page of the longest segment.
-    /// There is no offset.
+    /// There is no offset. The table has 1 to 2^32 − 1 rows, because the kernel computes the index of the
+    /// last row in 32 bits.
     PageTable = 1,
     /// Any other index map. The kernel reads it from the call's options.
     General = 2,
@@ -127,7 +129,8 @@ pub enum IndexMapForm {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct PrefillIndexMap {
-    /// One value per row: the offset to add, or the row of the page table to use.
+    /// One value per row: the offset to add, or the row of the page table to use. With a page table, an
+    /// immediate means that row `r` uses row `r` of the table.
     pub row_values: ScalarArray,
     /// The entries of the page table.
     pub entries: ScalarArray,

@@ -70,7 +70,8 @@ pub struct SamplingParams {
     /// Device address of the output for the *survivors*, the tokens that pass all filters: `pitch` `i32`
     /// values per row. The address is 0 if the survivors are not requested.
     pub survivors: u64,
-    /// Device address of the output for the survivors' probabilities: `pitch` `f32` values per row.
+    /// Device address of the output for the survivors' probabilities: `pitch` `f32` values per row. It is
+    /// used only if the survivors are requested.
     pub probabilities: u64,
     /// Device address of the output for the sampled tokens' log-probabilities: one `f32` per row. It is 0 if
     /// they are not requested.
@@ -82,7 +83,7 @@ pub struct SamplingParams {
     /// Each row's random seed, a `u64`.
     pub seed: RowParameter,
     /// Each row's position, such as the decoding step, as a `u64`. The seed and the position together
-    /// determine the row's random numbers.
+    /// determine the row's random numbers. If all rows share one seed, the row's index is used too.
     pub position: RowParameter,
     /// Each row's temperature, an `f32`.
     pub temperature: RowParameter,
@@ -102,7 +103,8 @@ pub struct SamplingParams {
     /// that the other filters keep. If it is 1, the kernel that samples from sorted candidates must have
     /// [`MAX_THREADS`](Self::MAX_THREADS) threads per block.
     pub is_top_p_over_vocabulary: u64,
-    /// An offset that is added to each token's id.
+    /// An offset that is added to each token's id, both in the output and when the token's random number is
+    /// derived from the id.
     pub first_id: u32,
     /// Which logit, if any, this kernel passes to a following log-softmax kernel through `log_probabilities`.
     pub passed_logit: PassedLogit,
@@ -219,9 +221,9 @@ impl LogSoftmaxParams {
 pub struct CutoffSearchLayout;
 
 impl CutoffSearchLayout {
-    /// The search copies the [sort keys](crate::sampling::SamplingRule::sort_key) of the cutoff's histogram
-    /// bucket into a list, which holds at most this many. With 150,000 normally distributed logits, a bucket
-    /// fills at most half of the list.
+    /// The capacity of the list into which the search copies the
+    /// [sort keys](crate::sampling::SamplingRule::sort_key) of the histogram bucket that contains the cutoff.
+    /// With 150,000 normally distributed logits, a bucket fills at most half of the list.
     pub const LIST_CAPACITY: u32 = 3072;
     /// The maximum number of *finalists*: the last remaining tokens, which are compared with each other
     /// directly.

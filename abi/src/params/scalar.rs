@@ -111,8 +111,8 @@ pub struct ScalarSource {
     /// The value, if the form is [`Immediate`](ScalarForm::Immediate). It has not been clamped to `max`. The
     /// other forms ignore this field.
     pub immediate: i64,
-    /// The upper bound that the caller has declared for the values. It is inclusive, and between 0 and
-    /// 2^31 − 1.
+    /// The inclusive upper bound of the values. For sizes and `k`, it is the bound that the caller has
+    /// declared, from 0 to 2^31 − 1. For other values, such as offsets, it may be as large as `i64::MAX`.
     pub max: i64,
     /// Type of the buffer's elements; unused for an immediate.
     pub element_type: ScalarType,

@@ -25,7 +25,9 @@ impl ScalarArray {
         element_type.bytes() >= 4
     }
 
-    /// Converts `source`, which must be an immediate or have a [supported](Self::supports) element type.
+    /// Converts `source`, which must be an immediate or have a [supported](Self::supports) element type. A
+    /// [`ScalarForm::Deferred`] value becomes an array of one element, so the caller must ensure that all
+    /// rows read element 0.
     pub(super) fn from_source(source: &ScalarSource) -> Self {
         match source.form {
             ScalarForm::Immediate => Self { immediate: source.immediate as u64, ..Self::default() },

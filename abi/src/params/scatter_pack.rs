@@ -62,7 +62,7 @@ pub struct PackParams {
     pub selected: u64,
     /// Distance between consecutive rows of [`selected`](Self::selected), in elements.
     pub pitch: u32,
-    /// Number of slots in the list.
+    /// Number of slots in the list of this class's segments.
     pub slots: u32,
     /// The minimum and maximum length of the segments in this class, both inclusive.
     pub length_range: [u32; 2],
@@ -73,9 +73,9 @@ pub struct PackParams {
 }
 
 impl PackParams {
-    /// Number of threads in the single block that writes the list.
+    /// Number of threads in the single block that lists a class's segments.
     pub const THREADS: u32 = 1024;
-    /// Dynamic shared memory of the block that writes the list, in bytes: two `u32` values per warp.
+    /// Dynamic shared memory of the block that lists a class's segments, in bytes: two `u32` values per warp.
     pub const SHARED_BYTES: u32 = 8 * (Self::THREADS / 32);
 }
 

@@ -42,16 +42,16 @@ pub struct SplitRowExchange {
 }
 
 impl ServingParams {
-    /// Returns the parameters for `call`. If `has_options` is false, the kernel ignores the call's options
-    /// and [`Flags::BY_INDEX`], which are then left to other launches.
+    /// Returns the parameters for `call`. `applies_options` says whether this kernel applies the call's
+    /// options and [`Flags::BY_INDEX`]. If it does not, they are left to other launches.
     #[must_use]
     pub fn new(
         mut call: KernelParams,
         plan: ServingPlan,
-        has_options: bool,
+        applies_options: bool,
         exchange: SplitRowExchange,
     ) -> Self {
-        if !has_options {
+        if !applies_options {
             (call.options, call.flags) = (Options::NONE, call.flags.difference(Flags::BY_INDEX));
         }
         Self {
@@ -121,8 +121,8 @@ pub struct ServingPlan {
     /// slots' memory. The general path puts one buffer of the ring at the end of each half of that memory,
     /// and the fast path puts both buffers after the candidates.
     pub streaming_warps: u32,
-    /// Maximum number of candidates that the last block of a split row loads into its slots; at most
-    /// [`slot_capacity`](Self::slot_capacity).
+    /// Maximum number of candidates that the last block to finish a split row loads from the row's slab into
+    /// its slots; at most [`slot_capacity`](Self::slot_capacity).
     pub slab_capacity: u32,
     /// Number of entries that a split row's slab has for each of the row's blocks, in addition to
     /// `slab_capacity`; at least `k`. The *slab* is the region of the workspace that receives the row's
@@ -144,7 +144,7 @@ pub struct ServingPlan {
 pub struct KeySamplePlan {
     /// The sample takes one in every `step` keys.
     pub step: u32,
-    /// The rank, within the sample, of the key that is used as the bound.
+    /// The bound is the sampled key at this position when the sample is ordered best first.
     pub rank: u32,
 }
 

@@ -22,11 +22,11 @@ pub struct SortParams {
 }
 
 impl SortParams {
-    /// Returns the parameters that sort the items of `call`, whose workspace is at the device address
-    /// `address`.
+    /// Returns the parameters that sort the items of `call`. The workspace is at the device address
+    /// `address`, and its rows have the given `layout`.
     #[must_use]
-    pub const fn new(call: KernelParams, workspace: SortWorkspace, address: u64) -> Self {
-        let SortWorkspace { row_capacity, row_bytes } = workspace;
+    pub const fn new(call: KernelParams, layout: SortWorkspace, address: u64) -> Self {
+        let SortWorkspace { row_capacity, row_bytes } = layout;
         Self { call, workspace: address, row_bytes, row_capacity, reserved: 0 }
     }
 

@@ -31,7 +31,7 @@ pub struct WordKeyOrder {
     /// range of floats between two consecutive powers of two. A histogram uses this span to spend its buckets
     /// on the eight octaves of the largest magnitudes in its range.
     pub top_octaves_span: u32,
-    /// The bits of the key that is never selected, which is −∞; 0 if no key is skipped.
+    /// The left-aligned bits of the key that is never selected, which is −∞; 0 if no key is skipped.
     pub skipped_key: u32,
     /// Nonzero if the keys that pass a bound need not form one interval of bit patterns. That is the case if
     /// the NaNs of one sign are moved to the other end of the order, or if magnitudes are compared.
@@ -85,6 +85,7 @@ impl WordKeyOrder {
             infinity_wrap_bias: if is_float { worst_infinity.wrapping_neg() } else { 1 },
             top_octaves_span: if is_float { keys_per_octave.saturating_mul(8) - 1 } else { u32::MAX },
             skipped_key: (call.options.rewrite.skipped_key as u32) << unused_bits,
+            // The shift is nonzero exactly if the NaNs of one sign are moved.
             is_discontinuous: call.key_shift as u32,
             are_nans_first: 0,
         };
@@ -106,7 +107,8 @@ impl WordKeyOrder {
     #[inline(always)]
     pub const fn ordered_key(&self, key: u32) -> u32 {
         // The result is `ordered_zero + direction_factor * value`. For an integer, `value` is the key itself.
-        // For a float, the flip and the carry turn the sign and magnitude into a two's complement number.
+        // For a float, the flip and the carry turn the sign and magnitude into a two's complement number. If
+        // magnitudes are compared, they turn any key into its absolute value instead.
         let sign_mask = (key as i32 >> 31) as u32;
         let flipped = key ^ sign_mask & self.flip_mask;
         flipped
@@ -132,6 +134,8 @@ impl WordKeyOrder {
         // 0 means that the keys are integers.
         let (better_sign_bit, bound_magnitude) =
             (!self.direction_factor & 1 << 31, (max_ordered & !unused_mask).abs_diff(self.ordered_zero));
+        // For floats, `flip_mask` is also the largest magnitude. A bound that is better than zero by more
+        // than that is better than every key.
         let passes_no_key =
             self.flip_mask != 0 && max_ordered < self.ordered_zero && bound_magnitude > self.flip_mask;
         let bound_magnitude = bound_magnitude.min(self.flip_mask & !unused_mask);

@@ -1,8 +1,9 @@
 //! Decides how the cluster radix kernel bounds the k-th key before its first radix pass.
 //!
-//! The keys are divided into small *groups*, and the best key of each group is its *delegate*. The k-th best
-//! delegate is a valid bound on the k-th key. Keys are *resident* if they stay in shared memory, rather than
-//! being read again from global memory.
+//! The keys are divided into small *key groups*, which are unrelated to the group of blocks that works on a
+//! segment. The best key of each key group is its *delegate*. The k-th best delegate is a valid bound on the
+//! k-th key. Keys are *resident* if they stay in shared memory, rather than being read again from global
+//! memory.
 
 use super::{ClusterPartition, SegmentSplit};
 use crate::key_order::KeyWidth;
@@ -39,13 +40,13 @@ pub struct DelegateGroups {
     /// Number of groups that stay in shared memory, rounded down. It equals `total_groups` if all keys stay
     /// there.
     pub resident_groups: u32,
-    /// Total number of candidates that the buffers of all working blocks can hold.
+    /// Total number of candidates that the lists of all working blocks can hold.
     pub candidate_capacity: u32,
 }
 
 impl DelegateGroups {
-    /// Counts the groups of a segment, for blocks that each hold `stages` chunks in shared memory and can
-    /// buffer `list_capacity` candidates.
+    /// Counts the groups of a segment, for blocks that each hold `stages` chunks in shared memory and have a
+    /// list for `list_capacity` candidates.
     #[must_use]
     pub const fn new(
         split: &SegmentSplit,
@@ -73,8 +74,8 @@ impl DelegateGroups {
         }
     }
 
-    /// Returns whether the candidate buffers can hold the `k` best keys, with a third of their capacity to
-    /// spare for other keys that pass the bound.
+    /// Returns whether the blocks' candidate lists can together hold the `k` best keys, with a third of their
+    /// capacity to spare for other keys that pass the bound.
     #[must_use]
     pub const fn can_buffer(self, k: u32) -> bool {
         3 * k as u64 <= 2 * self.candidate_capacity as u64
@@ -88,9 +89,9 @@ impl DelegateGroups {
         } else if self.resident_groups < self.total_groups
             && self.resident_groups / MIN_DELEGATES_PER_ITEM >= k
             // If the best keys are spread evenly, about `k * total_groups / resident_groups` keys are at
-            // least as good as the k-th resident delegate. These keys may fill up to 30 % of the buffers. The
-            // rest is a margin: the bound is the end of that delegate's histogram bucket, so the bucket's
-            // other keys pass too. For floats, there are only four buckets per power of two.
+            // least as good as the k-th resident delegate. These keys may fill up to 30 % of the candidate
+            // lists. The rest is a margin: the bound is the end of that delegate's histogram bucket, so the
+            // bucket's other keys pass too. For floats, there are only four buckets per power of two.
             && 10 * k as u64 * self.total_groups as u64 <= 3 * self.candidate_capacity as u64 * self.resident_groups as u64
         {
             BoundSource::ResidentDelegates

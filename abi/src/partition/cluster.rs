@@ -10,7 +10,8 @@ use crate::requirement::{Contract, TieBreak};
 ///
 /// The last block in this order is the leader. The histograms of the other blocks are merged into the
 /// leader's, so the leader cannot read its own counts there. Because it comes last, the prefix sum gives it
-/// the total of all other blocks, and it recovers its own counts by subtracting that total.
+/// the total of all other blocks, and it recovers its own counts by subtracting that total from the merged
+/// counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum ScanOrder {

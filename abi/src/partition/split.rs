@@ -30,11 +30,11 @@ pub struct SegmentSplit {
     /// Number of keys before the first chunk. If the segment contains no aligned address, all keys are in the
     /// head.
     pub head_keys: u32,
-    /// Total number of keys in the chunks, which is the part that bulk copies can load.
+    /// Total number of keys in the chunks. If the keys are contiguous, bulk copies can load this part.
     pub bulk_keys: u32,
     /// Number of keys after the last chunk.
     pub tail_keys: u32,
-    /// Number of chunks; 0 if the segment does not span two aligned addresses.
+    /// Number of chunks; 0 if `bulk_keys` is 0.
     pub chunks: u32,
     /// Number of keys per chunk. The last chunk may be shorter.
     pub chunk_keys: u32,

@@ -12,7 +12,8 @@ pub struct Choice {
     /// The variant that these launches implement.
     pub variant: Variant,
     /// The part of the call that the selection kernel handles. It is unsorted if a separate launch sorts the
-    /// items. It has either options or [auxiliary launches](Problem::auxiliary_launches), but never both.
+    /// items. If [auxiliary launches](Problem::auxiliary_launches) apply the call's options, this problem has
+    /// no options.
     pub problem: Problem,
     /// The launch of the selection kernel.
     pub launch: SelectionLaunch,
@@ -25,7 +26,7 @@ pub struct Choice {
     /// mean of two times: one if all rows have the length that the launch is sized for, and one if most rows
     /// are much shorter.
     pub time_ns: u64,
-    /// Why the planner made this choice, in the words that a plan prints.
+    /// Why the planner made this choice, as it appears in the printed description of a plan.
     pub reason: &'static str,
     /// The bytes of workspace that a faster variant needs, if the call's workspace was too small for it.
     pub preferred_workspace_bytes: Option<u64>,
@@ -59,7 +60,9 @@ impl Choice {
         self.select_and_sort_workspace_bytes().saturating_add(compaction_bytes)
     }
 
-    /// Returns the bytes of workspace that the selection kernel and the sort need together.
+    /// Returns the bytes of workspace that the selection kernel and the sort need together. This includes the
+    /// padding that aligns the selection kernel's part, unless that part is empty and the kernel is not a
+    /// grid kernel.
     pub fn select_and_sort_workspace_bytes(&self) -> u64 {
         if self.launch.family.backend() == Backend::Grid || self.launch.workspace_bytes > 0 {
             return self.selection_workspace_offset().saturating_add(self.launch.workspace_bytes);

@@ -64,8 +64,9 @@ impl Planner {
         alternatives.min_by_key(Choice::cost)
     }
 
-    /// Evaluates every variant that supports the call and is allowed by the cluster caps and the backend. A
-    /// variant is omitted if changing its [style](LaunchStyle) to the default would give the same launch.
+    /// Evaluates every variant that supports the call and is allowed by the caller's
+    /// [cluster caps](Planner::policy) and by `backend`. A variant is omitted if changing its
+    /// [style](LaunchStyle) to the default would give the same launch.
     pub fn supported_variants<'a>(
         &'a self,
         problem: &'a Problem,
@@ -82,8 +83,8 @@ impl Planner {
     }
 
     /// Evaluates the variant `requested`, even if the default [style](LaunchStyle) would give the same
-    /// launch. Returns `None` if the variant does not support the call, or if the cluster caps or the backend
-    /// do not allow it.
+    /// launch. Returns `None` if the variant does not support the call, or if the caller's
+    /// [cluster caps](Planner::policy) or `backend` do not allow it.
     pub fn plan_variant(
         &self,
         requested: Variant,
@@ -147,15 +148,15 @@ fn dedup_launches(choices: impl Iterator<Item = Choice>) -> impl Iterator<Item =
     })
 }
 
-/// Returns the fastest variant that fits in `workspace_bytes`.
+/// Returns the fastest variant that fits in `workspace_bytes`, or `None` if none fits. If a family is forced
+/// and supports the call, only variants of that family are considered.
 ///
-/// The search starts with the *competing* variants, which pass the pruning rules. If none of them fits, it
-/// tries them again with the grid kernels limited to one block per segment. If that fails too, it repeats
-/// both attempts with the pruned variants included. Pruning therefore affects which launch is chosen, but
-/// never makes a call fail.
+/// Otherwise, the search starts with the *competing* variants, which pass the pruning rules. If none of them
+/// fits, it tries them again with the grid kernels limited to one block per segment. If that fails too, it
+/// repeats both attempts with the pruned variants included. Pruning therefore affects which launch is chosen,
+/// but never makes a call fail.
 fn fastest_choice(context: &PlanContext, workspace_bytes: u64) -> Option<Choice> {
-    // A forced family is tried before all others. Among its variants, those without auxiliary launches are
-    // preferred.
+    // Among the variants of a forced family, those without auxiliary launches are preferred.
     if let Some(family) = context.planner.forced_family {
         for with_auxiliary_launches in [false, true] {
             let is_forced = |variant: Variant| {
@@ -195,6 +196,8 @@ fn with_single_block_groups(
     context: &PlanContext,
     find: impl Fn(&PlanContext) -> Option<Choice>,
 ) -> Option<Choice> {
+    // Every segment gets at least one block, so this limit on the whole launch leaves exactly one per
+    // segment.
     let limits = DeviceLimits { max_grid_kernel_blocks: Some(1), ..context.planner.limits };
     find(&PlanContext { planner: &Planner { limits, ..*context.planner }, ..*context })
 }

@@ -64,16 +64,17 @@ impl Columns {
     /// Returns whether the column kernel is faster than the kernels that the planner would choose.
     ///
     /// Each thread keeps a sorted list of its best items, and the work per key grows with the length of that
-    /// list. Long lists therefore pay off mainly in two cases. With many segments, few threads share each
-    /// segment, so few lists have to be merged. With many keys, the copy into rows that the other kernels
-    /// need would cost more.
+    /// list. If the lists are long and the keys have 32 or 64 bits, the kernel therefore wins mainly in two
+    /// cases. With many segments, few threads share each segment, so few lists have to be merged. With many
+    /// keys, the copy into rows that the other kernels need would cost more.
     pub const fn is_faster(self, has_mask: bool) -> bool {
         let key_bytes = self.key_width.bytes();
         if self.adjacent > 1 {
             let total_keys = self.count as u64 * self.len as u64;
             return self.has_short_lists() || key_bytes <= 2 || self.count >= 256 || total_keys >= 1 << 23;
         }
-        // The sorting network kernel is faster on short rows, but takes neither masks nor 64-bit keys.
+        // The segments are ordinary rows. The sorting network kernel is faster on short rows, but takes
+        // neither masks nor 64-bit keys.
         match (has_mask, key_bytes == 8) {
             (false, false) => false,
             _ if !self.has_short_lists() => self.len <= 48 && self.count >= 8192,
@@ -93,6 +94,7 @@ impl Columns {
     pub fn plan(self, sm_count: u32) -> Option<ColumnPlan> {
         let threads_per_sm = if self.has_short_lists() { 1024 } else { 512 };
         let target_threads = threads_per_sm * u64::from(sm_count);
+        // A block covers enough adjacent segments to read whole sectors, if there are that many.
         let block = self.arrange_block(target_threads, self.adjacent.min(self.keys_per_sector()));
         let blocks_per_part = u64::from(self.count.div_ceil(block.segments()));
 
@@ -100,6 +102,7 @@ impl Columns {
         let mut parts = self.len.div_ceil(self.max_keys_per_block());
         if keys_per_thread > MAX_KEYS_WITHOUT_SPLIT {
             let parts_to_fill_gpu = (target_threads / (blocks_per_part * u64::from(THREADS))) as u32;
+            // Split no further than leaves each thread twice its minimum number of keys.
             parts = parts.max(parts_to_fill_gpu.min(keys_per_thread / (2 * self.min_keys_per_thread())));
         }
         let keys_per_part = self.len.div_ceil(parts);
@@ -155,13 +158,14 @@ impl Columns {
             let slices = Divisor::new(THREADS / (self.adjacent * strips));
             return ColumnBlock { strips, slices, width: Divisor::new(self.adjacent) };
         }
+        // Round down to a power of two, so that the slices divide the block's threads evenly.
         let slices = 1 << slices.ilog2();
         ColumnBlock { strips: 1, slices: Divisor::new(slices), width: Divisor::new(THREADS / slices) }
     }
 }
 
 impl ColumnPlan {
-    /// Returns the launches in order.
+    /// Returns the role of each launch, in the order of the launches.
     pub const fn passes(&self) -> &'static [ColumnPass] {
         if self.parts == 1 { &[ColumnPass::Whole] } else { &[ColumnPass::Parts, ColumnPass::Merge] }
     }
