@@ -35,9 +35,11 @@ pub struct Kernel {
     /// is false for the kernels of [`apps`](crate::apps), and also for the column kernels, which have
     /// [`is_columns`](Self::is_columns) set instead.
     pub selects_or_sorts: bool,
-    /// Whether the kernel uses clusters. If so, it is compiled for sm_90, and otherwise only for sm_80.
+    /// Whether the kernel uses clusters. If so, it is compiled for sm_90. Every other kernel is compiled for
+    /// sm_80.
     pub needs_cluster: bool,
-    /// Whether this is the form of a kernel that is compiled with the feature `options`.
+    /// Whether the kernel is compiled with the feature `options`. It is false for
+    /// `sampled_cooperative_options`, which supports options without that feature.
     pub has_options: bool,
     /// Whether this is a serving kernel, which is compiled with the feature `serving`.
     pub is_serving: bool,
@@ -58,7 +60,7 @@ pub struct Kernel {
 /// ```
 ///
 /// The target is `cluster` if the kernel needs clusters, and otherwise `any`. One kernel is defined for each
-/// key width, and `function` can use `K` for the unsigned integer type of that width.
+/// listed key width, and `function` can use `K` for the unsigned integer type of that width.
 ///
 /// The part from `|` on is optional. Its form is `options` or `ascending`, and it adds kernels named
 /// `family_form`, which are compiled with the Cargo feature of the same name as the form.
@@ -115,7 +117,8 @@ macro_rules! kernels {
     (@is_cluster any) => { false };
     (@is_cluster cluster) => { true };
     // The argument of the kernel's function. The serving, prefill and column kernels get a handle from which
-    // they load each parameter on demand. All other kernels get a reference.
+    // they load each parameter on demand. The handle refers to the PTX symbol, so `let _` marks the Rust
+    // parameter as used. All other kernels get a reference.
     (@argument ServingParams, $params:ident, $name:expr) => {{ let _ = &$params; crate::arch::parameter::kernel_parameter!($name) }};
     (@argument PrefillParams, $params:ident, $name:expr) => { kernels!(@argument ServingParams, $params, $name) };
     (@argument ColumnParams, $params:ident, $name:expr) => { kernels!(@argument ServingParams, $params, $name) };
@@ -187,6 +190,7 @@ cluster_topk_abi::with_tiles!(kernels_with_tiles! {
     any "sampled_cooperative_options" "", GRID_THREADS: gather::grid::run::<K, GRID_THREADS, 2048, true>[KernelParams],
         16 => 1, 32 => 1;
 
+    // The cluster radix algorithm. Its three families differ only in the tuning type after `K`.
     cluster "radix_resident" "", RADIX_THREADS: cluster_radix::run::<K, DefaultTuning>[KernelParams],
         8 => RADIX_BLOCKS_PER_SM, 16 => RADIX_BLOCKS_PER_SM, 32 => RADIX_BLOCKS_PER_SM, 64 => RADIX_BLOCKS_PER_SM;
     cluster "radix_ring" "", RADIX_THREADS: cluster_radix::run::<K, RingTuning<DefaultTuning>>[KernelParams],
@@ -244,7 +248,9 @@ cluster_topk_abi::with_tiles!(kernels_with_tiles! {
     any "route" "x32", 128: route::by_warp::run::<32>[RouteParams], 32 => 3;
     any "route" "x64", 128: route::by_warp::run::<64>[RouteParams], 32 => 2;
     any "route" "_by_block", 512: route::by_block::run[RouteParams], 32 => 2;
-    // The `draw` kernels sample tokens. The `bool` says whether the caller passes token ids.
+    // The `draw` kernels sample tokens, write the log-probabilities of given tokens (`_log_softmax`), or
+    // write rows with the removed tokens set to −∞ (`_filter`). The `bool` says whether the caller passes
+    // token ids.
     any "draw" "_sorted", 1024: sampling::sorted::run::<K>[SamplingParams], 16 => 1, 32 => 1;
     any "draw" "_unsorted", 1024: sampling::unsorted::run::<K, false>[SamplingParams], 16 => 1, 32 => 1;
     any "draw" "_unsorted_ids", 1024: sampling::unsorted::run::<K, true>[SamplingParams], 16 => 1, 32 => 1;

@@ -7,8 +7,9 @@
 //!
 //! `cargo xtask device build` compiles the crate for `nvptx64-nvidia-cuda` several times. Kernels that need
 //! clusters are compiled for sm_90, with the feature `cluster`. All other kernels are compiled for sm_80, and
-//! also run on every newer GPU. There are separate builds for each kind of serving kernel, for the prefill
-//! kernel, for the column kernel, and for the versions of kernels that support options.
+//! also run on every newer GPU. The features `serving`, `prefill`, `columns` and `options` each select a
+//! separate build, which has only those kernels. With `serving`, the feature `ascending` selects the serving
+//! kernels that write their items by ascending index.
 //!
 //! For any other target, the crate is an ordinary library without entry points. The build tool reads
 //! [`KERNELS`] from that library, and tests run the kernels' functions on the CPU with the crate

@@ -2,7 +2,7 @@
 //!
 //! All communication between threads goes through this layer: [`shared`] and [`global`] memory, and the
 //! [`block`] and [`warp`] operations. The feature `cluster` adds the modules that need sm_90: [`cluster`],
-//! [`mbarrier`], [`bulk`] and [`grid`].
+//! [`mbarrier`], [`bulk`] and [`grid`] (programmatic dependent launch).
 //!
 //! There are two implementations. `nvptx` is compiled for a GPU. For any other target, `emulated` runs the
 //! same device code on a CPU and checks the safety conditions at run time. An operation that exists in both
@@ -18,9 +18,9 @@
 //! * **Creating a memory handle is unsafe, but using it is safe.** The handles [`shared::Shared`] and
 //!   [`global::Global`] carry their length. The code that creates a handle guarantees that the accessed
 //!   memory exists, that all users of the handle keep their indices below the length, and that they separate
-//!   conflicting accesses with barriers. Loads and stores are opaque to the compiler, and every bit pattern
-//!   is valid for every element type, so a data race can only produce a wrong value. The emulator checks
-//!   these guarantees at every access.
+//!   conflicting accesses with barriers. A data race can only produce a wrong value, because loads and stores
+//!   are `asm!` rather than Rust memory accesses, and every bit pattern is valid for every element type. The
+//!   emulator checks the creator's guarantees at every access.
 //! * **Another block's shared memory has its own handle type**, [`cluster::ClusterShared`], which cannot be
 //!   converted to a pointer or to a local handle.
 //!

@@ -43,6 +43,7 @@ impl Vec16 {
         let mut words = [0; 4];
         for i in 0..T::PER_VEC16 {
             let (byte, bits) = (i * T::BYTES as usize, element(i).widen());
+            // The word always exists. Unlike indexing, `get_mut` leaves no path to a panic.
             if let Some(word) = words.get_mut(byte / 4) {
                 *word |= (bits << (8 * (byte % 4))) as u32;
             }
@@ -69,6 +70,7 @@ impl Vec16 {
     #[inline(always)]
     pub fn get<T: Scalar>(self, i: usize) -> T {
         let byte = i * T::BYTES as usize;
+        // The word always exists. Unlike indexing, `get` leaves no path to a panic.
         let word = |index: usize| if let Some(value) = self.0.get(index) { u64::from(*value) } else { 0 };
         let low = word(byte / 4);
         if T::BYTES == 8 {

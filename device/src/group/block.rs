@@ -11,7 +11,8 @@ use cluster_topk_abi::policy::GridMemory;
 /// A group of one block of `THREADS` threads, with a histogram of `BUCKETS` buckets in shared memory.
 #[derive(Clone, Copy, Debug)]
 pub struct BlockGroup<const THREADS: u32, const BUCKETS: u32> {
-    /// Shared memory through which one thread broadcasts results to the block.
+    /// Shared memory through which one thread passes a result to the block's other threads, or to the other
+    /// blocks of a cluster.
     pub(crate) broadcast_words: Shared<u32>,
     /// Scratch memory that scans and reductions use, one at a time.
     pub(crate) scratch: Shared<u32>,
@@ -47,8 +48,9 @@ impl<const THREADS: u32, const BUCKETS: u32> BlockGroup<THREADS, BUCKETS> {
         Self { broadcast_words, scratch, histogram, scratch_start }
     }
 
-    /// Returns the scratch memory, for use in a step that rarely runs. `opaque` hides the offset from the
-    /// compiler, which would otherwise compute the step's addresses in advance and keep them in registers.
+    /// Returns [`scratch`](Self::scratch) with its address computed anew, for use in a step that rarely runs.
+    /// `opaque` hides the offset from the compiler, which would otherwise compute the step's addresses in
+    /// advance and keep them in registers.
     #[inline(always)]
     pub(crate) fn rematerialized_scratch(&self) -> Shared<u32> {
         // SAFETY: the caller of the constructor guarantees that the launch provides the scratch memory.

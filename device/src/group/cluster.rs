@@ -76,8 +76,8 @@ impl<const THREADS: u32, const BUCKETS: u32> Group for ClusterGroup<THREADS, BUC
     #[inline(always)]
     unsafe fn find_bucket(&mut self, k: u32) -> HistogramBucket {
         block::sync();
-        // Preset the result, so that all blocks get the same bucket even if the keys have changed while the
-        // kernel ran, and the histogram holds fewer than `k` items.
+        // If the keys have changed while the kernel ran, the histogram may hold fewer than `k` keys. Preset
+        // the result, so that all blocks get the same bucket even then.
         if thread::index() == 0 {
             clear_bucket_result::<THREADS>(self.block.scratch);
         }

@@ -4,9 +4,9 @@
 //!
 //! The blocks communicate through the group's *exchange region* in the workspace, which is zero when the
 //! kernel starts. The region holds an arrival counter, the state of the roll call, and three *areas*. Each
-//! area has a few counters and a histogram. The blocks add to the current area, wait at a barrier, and then
-//! read the sums. Every barrier advances the group to the next area in a cycle. So while the blocks add to
-//! one area and read the previous one, the third can be cleared.
+//! area has a few counters, a range of keys (the *limits*) and a histogram. The blocks add to the current
+//! area, wait at a barrier, and then read the sums. Every barrier advances the group to the next area in a
+//! cycle. So while the blocks add to one area and read the previous one, the third can be cleared.
 //!
 //! At a barrier, each block increments the arrival counter and spins until all blocks have arrived. All
 //! blocks of the group must therefore be running at the same time, which the [`RollCall`] guarantees.
@@ -82,7 +82,8 @@ impl<const THREADS: u32, const BUCKETS: u32> GridGroup<THREADS, BUCKETS> {
         Some(Self { rank, size, barriers_passed: 0, exchange, block })
     }
 
-    /// Returns a copy of this group in which the calling block is the only member.
+    /// Returns a copy of this group in which the calling block is the only member. The copy still refers to
+    /// the exchange region of the original group, so it must not call [`sync`](Self::sync).
     #[inline(always)]
     #[must_use]
     pub fn single_block_group(&self) -> Self {
@@ -128,8 +129,9 @@ impl<const THREADS: u32, const BUCKETS: u32> GridGroup<THREADS, BUCKETS> {
         self.exchange_area(self.barriers_passed.wrapping_sub(1)).load(counter as u64)
     }
 
-    /// Publishes the range of ordered keys in which the k-th key is expected. All blocks can read the range
-    /// with [`limits`](Self::limits) after the next barrier. Only one thread of the group may call this.
+    /// Publishes the *limits*, which are the range of ordered keys in which the k-th key is expected. All
+    /// blocks can read the range with [`limits`](Self::limits) after the next barrier. Only one thread of the
+    /// group may call this.
     #[inline(always)]
     pub fn set_limits(&self, min: u64, max: u64) {
         let area = self.exchange_area(self.barriers_passed);
@@ -151,7 +153,8 @@ impl<const THREADS: u32, const BUCKETS: u32> GridGroup<THREADS, BUCKETS> {
     }
 
     /// Reserves `count` consecutive slots for this block by adding to `counter`, and returns the first slot.
-    /// The group must have more than one block, since a single block may have no exchange region.
+    /// All threads get that result, but only the `count` of thread 0 is used. The group must have more than
+    /// one block, since a single block may have no exchange region.
     ///
     /// # Safety
     ///
@@ -263,8 +266,8 @@ impl<const THREADS: u32, const BUCKETS: u32> Group for GridGroup<THREADS, BUCKET
     #[inline(always)]
     unsafe fn find_bucket(&mut self, k: u32) -> HistogramBucket {
         block::sync();
-        // Preset the result, so that all blocks get the same bucket even if the keys have changed while the
-        // kernel ran, and the histogram holds fewer than `k` items.
+        // If the keys have changed while the kernel ran, the histogram may hold fewer than `k` keys. Preset
+        // the result, so that all blocks get the same bucket even then.
         if self.size > 1 && thread::index() == 0 {
             clear_bucket_result::<THREADS>(self.block.scratch);
         }

@@ -37,7 +37,8 @@ pub trait Group {
     ///
     /// # Safety
     ///
-    /// All threads of the block must call this function together.
+    /// All threads of the block must call this function together, and no thread may still be using the
+    /// histogram.
     unsafe fn clear_histogram(&self);
 
     /// Replaces this block's histogram by the sum of the histograms of all blocks in the group.
@@ -48,16 +49,16 @@ pub trait Group {
     /// last call to [`count_in_bucket`](Self::count_in_bucket).
     unsafe fn sum_histograms(&mut self);
 
-    /// Sums the histograms of all blocks, and returns the bucket that holds the `k`-th item, counting from 1.
-    /// Every thread of the group gets the same result.
+    /// Sums the histograms of all blocks, and returns the bucket that holds the `k`-th counted key, counting
+    /// from 1. Every thread of the group gets the same result.
     ///
     /// # Safety
     ///
     /// All threads of the group must call this function together, with the same `k`.
     unsafe fn find_bucket(&mut self, k: u32) -> HistogramBucket;
 
-    /// Returns whether `test` is true in every thread of the group. A group that cannot determine this
-    /// cheaply always returns `false`.
+    /// Returns whether `test` is true in every thread of the group. Only a [`BlockGroup`] can determine this
+    /// cheaply. The other groups always return `false`, without calling `test`.
     ///
     /// # Safety
     ///
@@ -73,6 +74,7 @@ pub trait Group {
     /// # Safety
     ///
     /// All threads of the group must call this function together, and at most once between two barriers of
-    /// the group. The threads of one block must pass the same `count`.
+    /// the group, such as those in [`find_bucket`](Self::find_bucket). The threads of one block must pass the
+    /// same `count`.
     unsafe fn reserve(&mut self, count: u32) -> u32;
 }

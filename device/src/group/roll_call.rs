@@ -57,6 +57,7 @@ impl RollCall {
         }
         begin_stage!("roll call");
         if thread::index() == 0 {
+            // The ticket is the whole previous state, so it includes `CLOSED` if this block is too late.
             let ticket = state_word.fetch_add_in_grid(0, 1);
             // A block that is too late gets the size 0, which makes this function return `None`.
             let size = if ticket & CLOSED == 0 { self.wait_for_size(state_word, ticket) } else { 0 };
@@ -68,8 +69,9 @@ impl RollCall {
         (rank < size).then_some((rank, size))
     }
 
-    /// Waits until the size of the group is known, and returns it. One thread of each block with a valid
-    /// `ticket` calls this. The block with ticket 0 closes the roll call if it times out.
+    /// Waits until the size of the group is known, and returns it. One thread of each block calls this, if
+    /// the block took its `ticket` before the roll call was closed. The block with ticket 0 closes the roll
+    /// call if it times out.
     #[inline(always)]
     fn wait_for_size(self, state_word: Global<u32>, ticket: u32) -> u32 {
         // Until the roll call is closed, the state is just the number of blocks that are present. This is its
@@ -89,6 +91,7 @@ impl RollCall {
                 state_word.add_in_grid(0, state << SIZE_SHIFT);
             }
         } else if state != self.expected_blocks {
+            // Wait until all expected blocks have arrived, or until the first block has published a size.
             let size = |state: u32| (state & !CLOSED) >> SIZE_SHIFT;
             state = state_word.wait_until(0, |state| (state == self.expected_blocks) | (size(state) != 0));
             state = if state == self.expected_blocks { state } else { size(state) };

@@ -1,6 +1,7 @@
 //! Translates a selected index before it is written, by adding an offset and then applying a page table. A
 //! page table maps the index `i` to `table[i / page_size] × page_size + i % page_size`, as for a paged KV
-//! cache. A page size of 0 means that the call has no page table.
+//! cache. A page number past the end of the table's row is clamped to the last page. A page size of 0 means
+//! that the call has no page table.
 
 use crate::arch::Scalar;
 use crate::arch::global::Global;
@@ -65,6 +66,7 @@ impl<'p> SegmentIndexMap<'p> {
     #[inline(always)]
     pub fn to_narrow_words(&self, is_allowed: bool) -> [u32; 4] {
         let PageTable { page_size, entry_type, rows, address, .. } = self.table;
+        // The OR is below 2^31 only if both terms are. A negative offset fails the test too.
         let is_narrow = *page_size == 0
             || page_size.is_power_of_two()
                 && entry_type.bytes() == 4
@@ -91,6 +93,7 @@ impl<'p> SegmentIndexMap<'p> {
         }
     }
 
+    /// Returns the segment's row of the page table, with entries of type `T`.
     #[inline(always)]
     fn table_row<T: Scalar>(&self) -> Global<T> {
         // SAFETY: the host has checked that the table's buffer holds all rows.
@@ -109,8 +112,8 @@ impl<'p> SegmentIndexMap<'p> {
     }
 }
 
-/// A cheaper form of [`SegmentIndexMap`] that uses only 32-bit arithmetic. It requires that the indices, the
-/// offset and the page table entries have 32 bits, and that the page size is a power of two.
+/// A cheaper version of [`SegmentIndexMap`] that uses only 32-bit arithmetic. It requires that the indices,
+/// the offset and the page table entries have 32 bits, and that the page size is a power of two.
 #[derive(Clone, Copy, Debug)]
 pub struct NarrowIndexMap<'p> {
     table: &'p PageTable,

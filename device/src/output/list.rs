@@ -1,4 +1,4 @@
-//! The last step of a selection kernel with [options](crate::primitives::options).
+//! The last step of the warp kernel, in its form with [options](crate::primitives::options).
 //!
 //! At this point the kernel has left the indices of the selected items in a list in shared memory, and no
 //! longer holds its keys in registers. The options can therefore be run-time branches here, without taking
@@ -6,7 +6,7 @@
 //!
 //! 1. Remove any *absent* keys from the list. These are the keys that the call masks out or skips. The kernel
 //!    treats them as the worst possible key, so it selects them if there are too few other keys.
-//! 2. If the call asks for the k-th key, write the worst key of the list.
+//! 2. If the call asks for the k-th key, write the worst key of the list, and the number of better keys.
 //! 3. If the call asks for index order, sort the list.
 //! 4. Write the output row.
 //!
@@ -60,7 +60,8 @@ pub unsafe fn write_warp_list<K: Key>(
     }
     begin_stage!("write list");
     // The segment is recomputed, because keeping it would take registers from the selection. `opaque` stops
-    // the compiler from reusing the earlier result.
+    // the compiler from reusing the earlier result. `segment` includes the forced keys, and `window` leaves
+    // them out.
     // SAFETY: `params` describes live device memory, and the early return is uniform across the warp.
     let segment = unsafe { Segment::<K>::without_window(params, opaque(segment_index).into()) };
     let window = Segment { list_offset, ..segment.window() };
@@ -144,6 +145,8 @@ impl<K: Key> WarpIndexList<'_, K> {
             let index = (slot < self.count)
                 .then(|| self.index(slot))
                 .filter(|&index| self.load_ordered(index) != self.absent_ordered_key());
+            // The sum starts with a warp barrier, so all lanes have read their slots before any is
+            // overwritten.
             let (kept_in_lower_lanes, kept_in_warp) = self.team.exclusive_sum(index.is_some().into());
             index.inspect(|&index| list.store(kept_count + kept_in_lower_lanes, index));
             kept_count += kept_in_warp;
@@ -192,14 +195,16 @@ impl<K: Key> WarpIndexList<'_, K> {
                 }
             }
         };
-        let mut lane_count = 0;
+        // Search twice: first to count each lane's keys, and then to store them in the slots that the counts
+        // give.
+        let mut found_in_lane = 0;
         for_each_worst_key(&mut |_| {
-            lane_count += 1;
-            lane_count < free_slots
+            found_in_lane += 1;
+            found_in_lane < free_slots
         });
-        let (mut next_rank, warp_count) = self.team.exclusive_sum(lane_count);
-        let added_count = warp_count.min(free_slots);
-        if lane_count > 0 && next_rank < added_count {
+        let (mut next_rank, found_in_warp) = self.team.exclusive_sum(found_in_lane);
+        let added_count = found_in_warp.min(free_slots);
+        if found_in_lane > 0 && next_rank < added_count {
             for_each_worst_key(&mut |index| {
                 // Equal keys are listed by ascending index, even if higher indices are preferred.
                 window.index_list().store(
@@ -213,14 +218,15 @@ impl<K: Key> WarpIndexList<'_, K> {
         self.count += added_count;
     }
 
-    /// Sorts the list by ascending index. If `scratch` is large enough, the sort builds a bitmap with one bit
-    /// per key of the window, and reads it back in order. Otherwise it is a bitonic sort.
+    /// Sorts the list by ascending index. Normally the sort builds a bitmap in `scratch`, with one bit per
+    /// key of the window, and reads it back in order. If the bitmap does not fit, or if there are very few
+    /// items, it uses a bitonic sort instead.
     #[inline(always)]
     fn sort_by_index(&self, scratch: Shared<u32>) {
         let list = self.window.index_list();
         let bitmap_words = self.window.len().div_ceil(32);
         let thread_index = self.team.thread_index();
-        // The bitonic sort is also used for very few items, for which it takes fewer steps than the bitmap.
+        // If the bitmap would have more than 32 words per item, the bitonic sort takes fewer steps.
         if bitmap_words > scratch.len().min(32 * self.count) {
             let compare_and_swap = |low, high| {
                 let (low_index, high_index) = (list.load(low), list.load(high));

@@ -48,7 +48,8 @@ impl<K: Key> Segment<'_, K> {
     /// window.
     ///
     /// The caller is thread `thread_index` of the `threads` threads that write the part, and it handles `N`
-    /// items per iteration. `index_of(i)` returns the segment index of the part's `i`-th item.
+    /// items per iteration. `index_of(i)` returns the index of the part's `i`-th item, counted from the start
+    /// of the segment.
     ///
     /// All forced keys precede the selected items in the row. The exception is output in index order, where
     /// the forced keys from the end of the segment come last.
@@ -62,7 +63,8 @@ impl<K: Key> Segment<'_, K> {
         index_of: impl Fn(u32) -> u32,
     ) {
         let (params, options) = (self.params, &self.params.options);
-        // The numbers of forced keys at the start and at the end of the segment.
+        // The numbers of forced keys at the start and at the end of the segment, limited to the length of the
+        // output row.
         let (forced_first, forced_last) = options.eligibility.forced_counts(self.len());
         let forced_first = forced_first.min(self.output_len);
         let forced_last = forced_last.min(self.output_len - forced_first);
@@ -82,7 +84,8 @@ impl<K: Key> Segment<'_, K> {
             i if i < part.len => index_of(i).min(self.len().wrapping_sub(1)),
             // A forced key at the beginning of the segment.
             _ if slot < forced_first => slot,
-            // A forced key at the end of the segment.
+            // A forced key at the end of the segment. These keys end at slot `forced_before`, or at
+            // `item_count` in index order, and are as far from the end of the segment as from that slot.
             _ => self.len() - (if slot < forced_before { forced_before } else { item_count } - slot),
         };
         if start_slot + thread_index < end_slot {
@@ -127,9 +130,9 @@ impl<K: Key> Segment<'_, K> {
         }
     }
 
-    /// Writes the padding after the row's items and the number of items, if the call asks for them.
-    /// `selected_count` is the number of items without the forced keys. The caller is thread `thread_index`
-    /// of the `threads` threads that write the row.
+    /// Pads the output row after its items, and writes the segment's item count, each only if the call asks
+    /// for it. `selected_count` is the number of items without the forced keys. The caller is thread
+    /// `thread_index` of the `threads` threads that write the row.
     #[inline(always)]
     pub fn finish_row(&self, row: OutputRowLayout, thread_index: u32, threads: u32, selected_count: u32) {
         let (params, options) = (self.params, &self.params.options);

@@ -13,7 +13,8 @@ use crate::primitives::{block_exclusive_sum, strided, warp_exclusive_sum};
 pub(crate) struct OutputTeam<const THREADS: u32, const IS_WARP: bool>(());
 
 impl<const THREADS: u32, const IS_WARP: bool> OutputTeam<THREADS, IS_WARP> {
-    /// The number of bytes at the start of the block's shared memory that the operations use as scratch.
+    /// The number of bytes at the start of the block's shared memory that the operations use as scratch. A
+    /// block needs room for the widest ordered keys, which have 8 bytes.
     pub(crate) const SCRATCH_BYTES: u32 = if IS_WARP { 0 } else { 8 * extremes_scratch_len(THREADS) };
 
     /// Creates the team of the calling thread.
@@ -79,10 +80,11 @@ impl<const THREADS: u32, const IS_WARP: bool> OutputTeam<THREADS, IS_WARP> {
     }
 
     /// Writes the call's outputs for the k-th key: the worst of the `count` selected items, and the number of
-    /// items that are better. `window` is the segment without the keys that an option forces into the result.
+    /// items that are better. `count` must be at least 1. `window` is the segment without the keys that an
+    /// option forces into the result.
     ///
-    /// `index_of(i)` returns the index of the `i`-th item, and `ordered_key_at(index)` returns the
-    /// [ordered key](crate::primitives::ordered_key) at an index.
+    /// `index_of(i)` returns the index of the `i`-th item in `window`, and `ordered_key_at(index)` returns
+    /// the [ordered key](crate::primitives::ordered_key) at an index.
     #[inline(always)]
     pub(crate) fn write_kth<K: Key, W: OrderedKey>(
         &self,
@@ -91,11 +93,11 @@ impl<const THREADS: u32, const IS_WARP: bool> OutputTeam<THREADS, IS_WARP> {
         index_of: impl Fn(u32) -> u32,
         ordered_key_at: impl Fn(u32) -> W,
     ) {
-        let thread_indices = || strided(self.thread_index(), count, THREADS).map(&index_of);
-        let kth_ordered = self.max(thread_indices().map(&ordered_key_at).fold(W::BEST, Ord::max));
+        let item_indices = || strided(self.thread_index(), count, THREADS).map(&index_of);
+        let kth_ordered = self.max(item_indices().map(&ordered_key_at).fold(W::BEST, Ord::max));
         // −0.0 and +0.0 tie, so it matters which tie is written. Take the one with the lowest index.
         let (mut better_count, mut first_tie_index) = (0, u32::MAX);
-        for index in thread_indices() {
+        for index in item_indices() {
             if ordered_key_at(index) < kth_ordered {
                 better_count += 1
             } else {

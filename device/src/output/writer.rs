@@ -2,7 +2,9 @@
 //! payload, or both.
 //!
 //! An item's *offset* is its position in the output row, which is less than min(k, length). Any thread may
-//! write an item, but each offset must be written by only one thread.
+//! write an item, but each offset must be written by only one thread. In a kernel with options, the methods
+//! of `Segment` that write one item at an `offset` only store the index in a [list](super::list), from which
+//! the row is written later.
 //!
 //! If the segment is shorter than k, the call may ask for the rest of the row to be padded with its *fill
 //! key* and *fill value*.
@@ -46,9 +48,9 @@ impl<K: Key> Segment<'_, K> {
         self.write_with_optional_key(offset, index, || None);
     }
 
-    /// Writes the item with index `index` at `offset` in the output row. The key is rebuilt from its
-    /// [ordered key](crate::primitives::ordered_key) where possible. A float zero is reloaded from the input,
-    /// because its ordered key has lost the sign.
+    /// Writes the item with index `index` at `offset` in the output row. The key is rebuilt from its [ordered
+    /// key](crate::primitives::ordered_key) where possible. It is reloaded from the input if
+    /// [`KeyOrder::key`] cannot rebuild it, as for a float zero, whose ordered key has lost the sign.
     #[inline(always)]
     pub fn write_ordered(&self, offset: u32, index: u32, ordered: K::Ordered, key_order: KeyOrder<K>) {
         self.write_with_optional_key(offset, index, || key_order.key(ordered));
@@ -115,7 +117,8 @@ impl<K: Key> Segment<'_, K> {
 
     /// Writes each of this thread's `keys` at the corresponding entry of `offsets`, and skips the keys whose
     /// offset is not below min(k, length). `keys[i]` has the index `first + i × WARP_SIZE`. This method
-    /// branches on the kind of output once, instead of once per item.
+    /// branches on the kind of output once, instead of once per item. It always writes directly to the
+    /// output, so a kernel that collects its items in a [list](super::list) cannot use it.
     #[inline(always)]
     pub fn write_tile<const N: usize>(&self, mut offsets: [u32; N], first: u32, keys: &[K; N]) {
         #[inline(always)]

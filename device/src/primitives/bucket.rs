@@ -1,4 +1,4 @@
-//! Finds the bucket of a histogram that holds the k-th item.
+//! Finds the bucket of a histogram that holds the k-th key.
 
 use super::scan::{block_scan_scratch_words, sum_of_previous_warps, warp_exclusive_sum};
 use crate::arch::shared::Shared;
@@ -9,9 +9,9 @@ use crate::arch::{block, thread, warp};
 pub struct HistogramBucket {
     /// The bucket's index in the histogram.
     pub index: u32,
-    /// The number of items in all earlier buckets.
+    /// The number of keys in all earlier buckets.
     pub count_before: u32,
-    /// The number of items in this bucket.
+    /// The number of keys in this bucket.
     pub count: u32,
 }
 
@@ -24,23 +24,23 @@ pub const fn find_bucket_scratch_words(threads: u32) -> u32 {
 }
 
 /// Presets the result in `scratch`, so that [`find_bucket`] returns an empty bucket with index 0 if the
-/// histogram holds fewer than `k` items.
+/// histogram holds fewer than `k` keys.
 ///
-/// A histogram can have too few items if the keys change while they are counted. Blocks that work together
-/// call this function so that they all take the same branches even in that case.
+/// A histogram can hold too few keys if the input changes while it is counted. Blocks that work together call
+/// this function so that they all take the same branches even in that case.
 ///
 /// Only one thread may call this function. Block barriers must separate the call from both the previous and
-/// the next search.
+/// the next call to [`find_bucket`].
 #[inline(always)]
 pub fn clear_bucket_result<const THREADS: u32>(scratch: Shared<u32>) {
     let result = scratch.slice(block_scan_scratch_words(THREADS), RESULT_WORDS);
     (0..RESULT_WORDS).for_each(|word| result.store(word, 0));
 }
 
-/// Finds the bucket of `histogram` that holds the `k`-th item, counting from 1, and returns it in every
+/// Finds the bucket of `histogram` that holds the `k`-th key, counting from 1, and returns it in every
 /// thread. Takes two block barriers.
 ///
-/// If the histogram holds fewer than `k` items, the result is arbitrary, unless [`clear_bucket_result`] has
+/// If the histogram holds fewer than `k` keys, the result is arbitrary, unless [`clear_bucket_result`] has
 /// preset it.
 ///
 /// # Safety
@@ -48,7 +48,7 @@ pub fn clear_bucket_result<const THREADS: u32>(scratch: Shared<u32>) {
 /// * All `THREADS` threads of the block must call this function together, with the same `k`.
 /// * `THREADS` must be a multiple of 32, and at most 1,024.
 /// * `BUCKETS`, the length of the histogram, must be a multiple of `THREADS` or less than `THREADS`.
-/// * A barrier must have followed the last addition to `histogram`.
+/// * A block barrier must separate the last addition to `histogram` from this call.
 /// * `scratch` must have [`find_bucket_scratch_words`] words that are not otherwise in use.
 #[inline(always)]
 pub unsafe fn find_bucket<const THREADS: u32, const BUCKETS: u32>(
@@ -75,7 +75,7 @@ pub unsafe fn find_bucket<const THREADS: u32, const BUCKETS: u32>(
     // This call includes the first block barrier.
     let count_before_warp = sum_of_previous_warps(THREADS, scratch);
 
-    // Only the warp whose buckets contain the k-th item continues the search, and within that warp only the
+    // Only the warp whose buckets contain the k-th key continues the search, and within that warp only the
     // lane whose buckets contain it.
     let contains_kth =
         |count_before: u32, count: u32| count_before < k && k.wrapping_sub(count_before) <= count;

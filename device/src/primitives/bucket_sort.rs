@@ -1,11 +1,11 @@
 //! A block-wide bucket sort in shared memory, for as many items as the block can hold in registers.
 //!
-//! 1. *Distribute.* The range of the ordered keys is divided into about as many buckets as there are items.
-//!    If the range has fewer values than there are buckets, items with equal keys are spread over several
-//!    buckets by index. A histogram and one scan give the start of each bucket, and every item moves to its
-//!    bucket.
-//! 2. *Rank.* Each item counts the items in its bucket that precede it by key and index. Its rank is that
-//!    count plus the start of the bucket.
+//! 1. *Distribute.* The range of the ordered keys is divided into buckets, of which there are one to four per
+//!    item. If the range has fewer values than there are buckets, items with equal keys are spread over
+//!    several buckets by index. A histogram and one scan give the start of each bucket, and every item moves
+//!    to its bucket.
+//! 2. *Rank.* Each item counts the items in its bucket that precede it by key and index. Its *rank*, which is
+//!    its position in the sorted order, is that count plus the start of the bucket.
 //!
 //! This takes five to seven barriers, whereas a sorting network takes O(log² n). If the keys are very
 //! unevenly distributed, a bucket can get so many items that counting, which takes quadratic time, would be
@@ -21,7 +21,8 @@ use crate::arch::shared::Shared;
 use crate::arch::{Scalar, block, thread};
 use cluster_topk_abi::policy::{BucketSortLayout, BucketSortPolicy, SelectMemory};
 
-/// Buckets with up to this many items are always ranked by counting, and never trigger the fallback sort.
+/// A bucket with up to this many items is cheap enough to rank by counting, so it never triggers the fallback
+/// sort.
 const MAX_RANKED_BY_COUNTING: u32 = SelectMemory::MAX_RANKED_CANDIDATES;
 
 /// The shared memory that a bucket sort needs in addition to the items.
@@ -122,8 +123,9 @@ struct RegisterItem<W> {
     slot_in_bucket: u32,
 }
 
-/// Sorts `count` items into `items`. `count` must be from 1 to `THREADS × ITEMS`, and both `THREADS` and
-/// `ITEMS` must be powers of two.
+/// Stores `count` items in `items`, grouped by bucket or fully sorted, and returns a result that gives the
+/// rank of each. `count` must be from 1 to `THREADS × ITEMS`, and both `THREADS` and `ITEMS` must be powers
+/// of two.
 ///
 /// `load_index(position)` returns the index of an input item, and `load_ordered(position, index)` returns its
 /// ordered key. Both closures may read `items`, because the sort writes to it only after all of their calls.
@@ -192,8 +194,8 @@ pub unsafe fn bucket_sort<
         block::sync();
         true
     } else {
-        // Spread the items over the actual range of their indices. That range can be a small part of the
-        // segment, for example if ties were selected by index, or if the segment is sorted.
+        // Fit the buckets to the actual range of the indices. That range can be a small part of the segment,
+        // for example if ties were selected by index, or if the segment is sorted.
         if bucket_map.uses_indices() && count > MAX_RANKED_BY_COUNTING {
             let (mut min_index, mut max_index) = (u32::MAX, 0);
             for (i, item) in thread_items.iter().enumerate() {
@@ -204,6 +206,7 @@ pub unsafe fn bucket_sort<
             // Other threads may still be reading the extremes of the keys from the scratch.
             // SAFETY: the branch is the same in all threads.
             unsafe { block::sync() };
+            // `from_shifted(x, 0)` converts an index to `W`, so that it can use the scratch for keys.
             let (min_index, max_index) = block_extremes::<W, THREADS>(
                 extremes,
                 W::from_shifted(min_index, 0),

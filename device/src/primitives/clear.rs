@@ -8,7 +8,7 @@ use crate::arch::thread;
 /// `LEN` must be a multiple of 4.
 ///
 /// All `THREADS` threads of the block must call this function, but they need not do so at the same time. A
-/// block barrier must follow.
+/// block barrier must follow before any thread uses the array.
 #[inline(always)]
 pub fn clear_shared<const THREADS: u32, const LEN: u32>(words: Shared<u32>) {
     const { assert!(LEN.is_multiple_of(4)) };

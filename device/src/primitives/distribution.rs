@@ -9,14 +9,14 @@ pub trait BucketMap<W>: Copy {
     fn bucket(self, ordered: W, index: u32) -> u32;
 }
 
-/// A [`BucketMap`] whose buckets have equal widths. If there are more buckets than distinct ordered keys,
-/// each key gets several buckets, and the index chooses among them.
+/// A [`BucketMap`] whose buckets have equal widths. If the range of ordered keys has at most half as many
+/// values as there are buckets, each value gets several buckets, and the index chooses among them.
 #[derive(Clone, Copy, Debug)]
 pub struct UniformBucketMap<W> {
     min_key: W,
     /// A range of ordered keys that is treated as a single key (see [`for_floats`](Self::for_floats)), as
-    /// `(first, last - first)`. If there is no such range, the value is `(W::WORST, W::BEST)`, whose width is
-    /// 0.
+    /// `(first, last - first)`. If there is no such range, the value is `(W::WORST, W::BEST)`, where
+    /// `W::BEST` is the width 0.
     collapsed_range: (W, W),
     /// The number of low bits of `key - min_key` that are ignored.
     key_shift: u32,
@@ -72,7 +72,8 @@ impl<W: OrderedKey> UniformBucketMap<W> {
         let (mut collapsed_range, mut max_key_after_collapse) = ((W::WORST, W::BEST), max_key);
         if min_key < zero && zero < max_key {
             let mantissa_bits = const { if W::BYTES == 4 { 23 } else { 52 } };
-            // The number of floats that span a factor of 2^8.
+            // The number of floats that span a factor of 2^8, which is `8 << mantissa_bits`. Magnitudes are
+            // measured in the same unit, as the distance of an ordered key from `zero`.
             let eight_powers_of_two = W::from_shifted(8, mantissa_bits);
             let max_magnitude = zero.wrapping_sub(min_key).max(max_key.wrapping_sub(zero));
             if max_magnitude > eight_powers_of_two {
@@ -98,7 +99,8 @@ impl<W: OrderedKey> UniformBucketMap<W> {
         index_bits: u32,
         buckets: u32,
     ) -> Option<Self> {
-        // The possible keys are `min_key + (step << equal_bits)`, for `step` in `0..=max_step`.
+        // The possible keys are `min_key + (step << equal_bits)`, for `step` in `0..=max_step`. `W::BEST`
+        // stands for step 0.
         let max_step = max_key.wrapping_sub(min_key).shr(equal_bits);
         let step_map = Self::new(W::BEST, max_step, index_bits, buckets);
         (max_step < W::from_shifted(buckets, 0)).then_some(Self {
@@ -109,7 +111,8 @@ impl<W: OrderedKey> UniformBucketMap<W> {
     }
 
     /// Returns the map that suits the call's key type: [`for_floats`](Self::for_floats) for 32-bit and 64-bit
-    /// keys, and otherwise [`new`](Self::new). For integer keys, both functions return the same map.
+    /// keys, and otherwise [`new`](Self::new). For integer keys, `for_floats` collapses nothing, because
+    /// their "zero" is the worst ordered key.
     #[inline(always)]
     pub fn for_key_order<K: Key<Ordered = W>>(
         min_key: W,

@@ -18,7 +18,8 @@ pub fn cluster() {
 
 /// Orders this thread's ordinary accesses to shared memory, including the initialisation of an mbarrier,
 /// before later bulk copies (PTX `fence.proxy.async.shared::cta`; sm_90, PTX ISA 8.0). This covers copies
-/// that this thread starts, and copies that another thread starts after a barrier.
+/// that this thread starts, and copies that another thread starts after both threads have passed a barrier
+/// that follows the fence.
 ///
 /// The fence is needed because the *async proxy*, a separate path to memory, performs a bulk copy and signals
 /// its completion on the mbarrier. Program order does not apply between that path and ordinary accesses. In

@@ -2,7 +2,7 @@
 //! safety conditions of every operation are checked.
 //!
 //! The emulator itself is the crate `cluster-topk-emulate`, whose module `device` provides the operations.
-//! This module wraps them in the same names and signatures as `nvptx`. Its functions work only inside an
+//! This module gives them the names and signatures that they have in `nvptx`. They work only inside an
 //! emulated launch.
 //!
 //! The doc comments mirror those of `nvptx`, so they describe what an operation does on a GPU. If a caller

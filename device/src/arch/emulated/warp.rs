@@ -4,7 +4,7 @@
 //! mask must include the calling lane. Only [`sync`] orders memory accesses.
 
 use super::thread;
-use cluster_topk_emulate::device::{self, From, Vote};
+use cluster_topk_emulate::device::{self, From as SourceLane, Vote};
 
 /// The mask of all 32 lanes.
 pub const FULL_MASK: u32 = u32::MAX;
@@ -27,7 +27,7 @@ pub trait Shuffle: Copy {
     fn from_bits(bits: u64) -> Self;
 }
 
-macro_rules! shuffle {
+macro_rules! impl_shuffle {
     ($($t:ty)*) => {$(
         impl Shuffle for $t {
             fn to_bits(self) -> u64 {
@@ -39,9 +39,9 @@ macro_rules! shuffle {
         }
     )*};
 }
-shuffle!(u32 u64);
+impl_shuffle!(u32 u64);
 
-/// Defines one shuffle for each entry `name(argument) = source lane;`.
+/// Defines one shuffle function for each entry `name(argument) = source lane;`.
 macro_rules! shuffles {
     ($($(#[$doc:meta])* $name:ident($arg:ident) = $from:expr;)*) => {$(
         $(#[$doc])*
@@ -60,13 +60,13 @@ macro_rules! shuffles {
 shuffles! {
     /// Returns the `value` of lane `lane`, which is taken modulo 32 (PTX `shfl.sync.idx.b32`, once per 32-bit
     /// word).
-    shuffle(lane) = From::Lane(lane);
+    shuffle(lane) = SourceLane::Lane(lane);
     /// Returns the `value` of the lane that is `delta` below this one. If there is no such lane, returns this
     /// lane's `value` (PTX `shfl.sync.up.b32`).
-    shuffle_up(delta) = From::Below(delta);
+    shuffle_up(delta) = SourceLane::Below(delta);
     /// Returns the `value` of the lane whose index is this lane's index XOR `xor_mask`, which must be below
     /// 32 (PTX `shfl.sync.bfly.b32`).
-    shuffle_xor(xor_mask) = From::Xor(xor_mask);
+    shuffle_xor(xor_mask) = SourceLane::Xor(xor_mask);
 }
 
 /// Defines one vote or reduction for each entry. After `=` come the emulator's `Vote` variant, and a closure

@@ -4,7 +4,8 @@
 //! remove them, but it never moves them across a store, an atomic operation, a fence or a barrier.
 //!
 //! In the macros' tables, each element type is followed by its PTX type suffix and its `asm!` register class.
-//! There is no 8-bit register class, so a `u8` is held and compared as 16 bits.
+//! There is no 8-bit register class, so a `u8` is held and compared as 16 bits. The table of
+//! `impl_predicated_append` therefore has a second suffix, for the comparison.
 
 use core::arch::asm;
 
@@ -52,7 +53,7 @@ pub trait AccessIn<S: Space>: Copy {
     unsafe fn store(address: S::Address, value: Self);
 }
 
-/// An element type that supports every kind of load and store, in every state space.
+/// An element type that supports all of this module's loads and stores.
 #[cfg(feature = "cluster")]
 pub trait Access:
     AccessIn<SharedSpace>
@@ -64,7 +65,7 @@ pub trait Access:
     + PredicatedAppend
 {
 }
-/// An element type that supports every kind of load and store, in every state space.
+/// An element type that supports all of this module's loads and stores.
 #[cfg(not(feature = "cluster"))]
 pub trait Access:
     AccessIn<SharedSpace>
@@ -108,7 +109,8 @@ pub trait PredicatedAppend: Copy {
     ///
     /// # Safety
     ///
-    /// `address` must be a shared memory address that is aligned for `Self` and valid for writing.
+    /// If `value <= max`, `address` must be a shared memory address that is aligned for `Self` and valid for
+    /// writing.
     unsafe fn append_if_at_most(
         value: Self,
         max: Self,
@@ -166,6 +168,7 @@ impl_access_in!(SharedSpace, "shared", reg32: (u8, "u8", reg16) (u16, "u16", reg
 impl_access_in!(ClusterSpace, "shared::cluster", reg32: (u8, "u8", reg16) (u16, "u16", reg16) (u32, "u32", reg32) (u64, "u64", reg64));
 impl_access_in!(GlobalSpace, "global", reg64: (u8, "u8", reg16) (u16, "u16", reg16) (u32, "u32", reg32) (u64, "u64", reg64));
 
+/// Implements `LoadOnce` for each type, and also the marker trait `Access`.
 macro_rules! impl_load_once {
     ($(($t:ty, $suffix:literal, $class:ident))*) => {$(
         impl Access for $t {}

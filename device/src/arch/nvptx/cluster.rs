@@ -84,7 +84,7 @@ pub unsafe fn sync() {
 /// A handle to an array in the shared memory of any block of this cluster. It is created by
 /// [`Shared::map_to_rank`](super::shared::Shared::map_to_rank).
 pub struct ClusterShared<T> {
-    /// The array's address in PTX's `.shared::cluster` window. It must not be used as a pointer or as a
+    /// The array's address in PTX's `.shared::cluster` state space. It must not be used as a pointer or as a
     /// `.shared` address, even if the array belongs to this block.
     start: u32,
     marker: PhantomData<T>,

@@ -32,7 +32,8 @@ operations! {
     multiply_add_saturated(a, b, c) = "fma.rn.sat.f32 {}, {}, {}, {};";
     /// Returns the larger argument, or the NaN `0x7fff_ffff` if either is a NaN (PTX `max.NaN.f32`).
     max_or_nan(a, b) = "max.NaN.f32 {}, {}, {};";
-    /// Returns an approximation of `1 / a` (PTX `rcp.approx.ftz.f32`).
+    /// Returns an approximation of `1 / a`. A subnormal argument or result is flushed to zero (PTX
+    /// `rcp.approx.ftz.f32`).
     reciprocal(a) = "rcp.approx.ftz.f32 {}, {};";
 }
 

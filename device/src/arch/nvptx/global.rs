@@ -75,7 +75,8 @@ impl<T: Scalar> Global<T> {
         Global { address: self.address, len, marker: PhantomData }
     }
 
-    /// Returns the number of elements before the first 16-byte aligned address, which is at most 15.
+    /// Returns the number of elements from the start of the array to the first 16-byte aligned address. The
+    /// result is at most 15, and may exceed the length.
     #[inline(always)]
     pub fn elements_to_align16(self) -> u32 {
         ((self.address as u32).wrapping_neg() & 15) / T::BYTES
@@ -191,7 +192,7 @@ impl<T: Scalar> Global<T> {
     }
 
     /// Loads 16 bytes like [`load16_once`](Self::load16_once) if `position < end`, and otherwise returns
-    /// zeros. The load is predicated, so it needs no branch.
+    /// zeros. `position` and `end` only form the condition. The load is predicated, so it needs no branch.
     #[inline(always)]
     pub fn load16_once_if_below(self, index: u64, position: u32, end: u32) -> Vec16 {
         let [mut a, mut b, mut c, mut d] = [0; 4];
@@ -216,7 +217,8 @@ impl<T: Scalar> Global<T> {
 
     /// Loads 16 bytes into `vector` like [`load16_once`](Self::load16_once) if `position < end`, and
     /// otherwise leaves `vector` unchanged. In a loop, this saves the instructions with which
-    /// [`load16_once_if_below`](Self::load16_once_if_below) zeroes its result.
+    /// [`load16_once_if_below`](Self::load16_once_if_below) zeroes its result. In both functions, the load
+    /// starts at the call, because the `asm!` is not `pure`.
     #[inline(always)]
     pub fn reload16_if_below(self, index: u64, position: u32, end: u32, vector: &mut Vec16) {
         let [a, b, c, d] = &mut vector.0;
@@ -293,7 +295,8 @@ impl Global<u32> {
     }
 
     /// Polls element `index` until `is_done` accepts its value, and returns that value (PTX
-    /// `ld.relaxed.gpu.global.u32`). The blocks that this thread waits for must already be running.
+    /// `ld.relaxed.gpu.global.u32`). The blocks that this thread waits for must already be running. The loads
+    /// are relaxed, so this thread needs a fence before it reads other data that those blocks wrote.
     ///
     /// On a GPU, the feature `bounded-waits` makes this function trap after ten seconds, so that the launch
     /// fails instead of hanging.

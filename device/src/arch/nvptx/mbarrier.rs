@@ -32,9 +32,9 @@ impl Mbarrier {
 
     /// Initialises the barrier to expect `arrivals` arrivals in each phase (PTX `mbarrier.init.shared.b64`).
     ///
-    /// Other threads may use the barrier only after a block barrier. In addition, this thread must call
-    /// [`fence::proxy_async`](super::fence::proxy_async) before any bulk copy completes on the barrier, no
-    /// matter which thread starts the copy.
+    /// A block barrier must follow this call before other threads use the mbarrier. In addition, this thread
+    /// must call [`fence::proxy_async`](super::fence::proxy_async) between this call and the start of any
+    /// bulk copy that signals the mbarrier, no matter which thread starts the copy.
     ///
     /// # Safety
     ///
@@ -51,9 +51,9 @@ impl Mbarrier {
     ///
     /// # Safety
     ///
-    /// The barrier must be initialised, and this call must be one of the arrivals that the phase expects.
-    /// Bulk copies that complete on the barrier must deliver exactly these `bytes` in this phase. The phase
-    /// must not expect more than [`MAX_EXPECTED_BYTES`] in total.
+    /// The barrier must be initialised, and this call must be one of the arrivals that the phase expects. The
+    /// bulk copies that signal the barrier in this phase must deliver exactly as many bytes as the phase
+    /// expects. The phase must not expect more than [`MAX_EXPECTED_BYTES`] in total.
     #[inline(always)]
     pub unsafe fn arrive_expect(self, bytes: u32) {
         // SAFETY: the caller guarantees that the phase expects this arrival. The operand `_` discards the

@@ -14,7 +14,9 @@ pub struct Parameter<T> {
     marker: PhantomData<T>,
 }
 
-/// Returns the [`Parameter`] of the kernel whose entry point is called `$name`.
+/// Returns the [`Parameter`] of the kernel whose entry point is called `$name`. In the PTX, that parameter is
+/// the symbol `<name>_param_0`. The macro needs an `unsafe` block, in which the conditions of
+/// [`Parameter::from_address`] apply.
 #[allow(unused_macros, reason = "a build may have no entry points")]
 macro_rules! kernel_parameter {
     ($name:expr) => {{
@@ -52,6 +54,7 @@ impl<T: Copy> Parameter<T> {
     /// assembler folds these loads into the operands of other instructions.
     #[inline(always)]
     pub fn get(self) -> T {
+        // `words!` below covers 256 words of 4 bytes.
         const { assert!(size_of::<T>() <= 1024) };
         let address: u64;
         // A macro unrolls the loads. The compiler would not unroll a loop, and would put the words in local

@@ -26,7 +26,7 @@ fn base_address() -> u32 {
         asm!("cvta.to.shared.u64 {}, {};", out(reg64) address, in(reg64) generic_address,
              options(pure, nomem, nostack, preserves_flags));
     }
-    // The shared memory window is smaller than 2^32 bytes, so no bits are lost.
+    // Every `.shared` address is below 2^32, so no bits are lost.
     address as u32
 }
 
@@ -183,7 +183,8 @@ impl<T: Scalar> Shared<T> {
 
 impl Shared<u16> {
     /// Uses this handle as a write cursor that moves backwards. If `condition` is not 0, moves the handle
-    /// back by one element, and stores the low 16 bits of `value` there (PTX `st.shared.u16`).
+    /// back by one element, and stores the low 16 bits of `value` there (PTX `st.shared.u16`). The handle
+    /// must be a [slice](Self::slice) of an array that includes that element.
     ///
     /// The instructions are predicated, so they need no branch.
     #[inline(always)]

@@ -80,14 +80,16 @@ impl SortHistogram {
         }
     }
 
-    /// Clears the histogram. All threads of the block must call this function, and a barrier must follow.
+    /// Clears the histogram. All threads of the block must call this function, and a block barrier must
+    /// follow before they count items.
     #[inline(always)]
     pub(super) fn clear(self) {
         self.for_each_bucket_quad(|bucket| self.words.store16(bucket, Vec16([0; 4])));
     }
 
-    /// Replaces the count of each bucket with its [extent](BucketExtent). Returns whether any bucket, up to
-    /// the one with the `k`-th item, has more than `max_allowed_len` items. Takes three block barriers.
+    /// Replaces the count of each bucket with its [extent](BucketExtent), and stores the number of items that
+    /// the sort keeps. Returns whether any bucket, up to the one with the `k`-th item, has more than
+    /// `max_allowed_len` items. Takes three block barriers.
     ///
     /// # Safety
     ///
@@ -125,7 +127,8 @@ impl SortHistogram {
         BucketExtent { start: word & 0xffff, len: word >> 16 }
     }
 
-    /// Returns the start of `bucket`, with a 16-bit load. The histogram must have been [scanned](Self::scan).
+    /// Returns the start of `bucket`, by loading only the low half of its word. The histogram must have been
+    /// [scanned](Self::scan).
     #[inline(always)]
     pub(super) fn start(self, bucket: u32) -> u32 {
         self.words.cast::<u16>().load(2 * bucket).into()

@@ -12,8 +12,9 @@
 //!
 //! The estimates never contradict the order of the items, so a poor estimate costs only time.
 //!
-//! A *scale* interpolates linearly between a smallest and a largest item. An item's *placement* is a word in
-//! a register that says where the item goes. Its contents change from step to step, and at the end it has the
+//! A *scale* maps the items between a smallest and a largest one linearly to *fractions* from 0 to 1. An item
+//! has a *position* in the input, and later another one in the list. An item's *placement* is a word in a
+//! register that says where the item goes. Its contents change from step to step, and at the end it has the
 //! item's position in the list in its high half, and the item's fine bucket in its low half.
 
 mod histogram;
@@ -197,10 +198,11 @@ impl<W: OrderedKey, const ITEMS: usize> InterpolationSorter<W, ITEMS> {
     ) -> [u32; ITEMS] {
         self.coarse.clear();
         let scale = self.compute_scale(count, last_index, |i| Some(item(i).0));
-        // At first, an item's placement is its fraction times the number of coarse buckets, in fixed point.
-        // The high 16 bits are therefore its coarse bucket, and the low 16 bits say how far along that bucket
-        // it is. On return, the placement is just the item's fine bucket. `opaque` makes the compiler extract
-        // the bucket again at each use, instead of keeping it in another register.
+        // At first, an item's placement is its fraction (how far along the scale it is) times the number of
+        // coarse buckets, in fixed point. The high 16 bits are therefore its coarse bucket, and the low 16
+        // bits say how far along that bucket it is. On return, the placement is just the item's fine bucket.
+        // `opaque` makes the compiler extract the bucket again at each use, instead of keeping it in another
+        // register.
         let mut placements = [0; ITEMS];
         if Self::thread_has_items(count) {
             placements =
@@ -217,6 +219,7 @@ impl<W: OrderedKey, const ITEMS: usize> InterpolationSorter<W, ITEMS> {
                 self.compute_scale(count, last_index, |i| is_in_majority(placements[i]).then(|| item(i).0));
             for (i, placement) in placements.iter_mut().enumerate() {
                 if is_in_majority(*placement) {
+                    // Keep the coarse bucket, and replace the low 16 bits with the fraction on the new scale.
                     *placement = *placement & !0xffff | majority_scale.fraction(item(i)) >> 16;
                 }
             }
@@ -224,6 +227,7 @@ impl<W: OrderedKey, const ITEMS: usize> InterpolationSorter<W, ITEMS> {
         if Self::thread_has_items(count) {
             for placement in &mut placements {
                 let extent = self.coarse.extent(*placement >> 16);
+                // The shift leaves how far along its coarse bucket the item is, as a 32-bit fraction.
                 let bucket = extent.fine_bucket(*placement << 16);
                 *placement = if extent.start < k { bucket } else { self.discard_bucket() };
             }
@@ -231,14 +235,14 @@ impl<W: OrderedKey, const ITEMS: usize> InterpolationSorter<W, ITEMS> {
         placements
     }
 
-    /// Returns the scale that spans the block's keys and the indices up to `last_index`. The input has
-    /// `count` items. `ordered(i)` returns the ordered key of this thread's item `i`, or `None` to leave that
-    /// item out. Takes one block barrier.
+    /// Returns a scale, which maps items linearly to fractions. It spans the block's keys and the indices up
+    /// to `last_index`. The input has `count` items. `ordered(i)` returns the ordered key of this thread's
+    /// item `i`, or `None` to leave that item out. Takes one block barrier.
     ///
     /// # Safety
     ///
-    /// All threads of the block must call this function together. A barrier must have followed the previous
-    /// call.
+    /// All threads of the block must call this function together. A block barrier must separate this call
+    /// from the previous one.
     #[inline(always)]
     unsafe fn compute_scale(
         &self,
@@ -267,8 +271,8 @@ impl<W: OrderedKey, const ITEMS: usize> InterpolationSorter<W, ITEMS> {
         self.fine.len + thread::index() % WARP_SIZE
     }
 
-    /// Clears the fine histogram. All threads of the block must call this function, and a barrier must
-    /// follow.
+    /// Clears the fine histogram. All threads of the block must call this function, and a block barrier must
+    /// follow before they call [`assign_positions`](Self::assign_positions).
     #[inline(always)]
     pub fn clear_fine_histogram(&self) {
         self.fine.clear();
@@ -301,7 +305,8 @@ impl<W: OrderedKey, const ITEMS: usize> InterpolationSorter<W, ITEMS> {
         if Self::thread_has_items(count) {
             Self::for_each_unused_item(count, |i| placements[i] = self.discard_bucket());
             // Count the items. The previous count is an item's offset within its bucket, to which the start
-            // of the bucket is added after the scan.
+            // of the bucket is added after the scan. `opaque` makes the compiler extract the bucket from the
+            // placement again.
             *placements =
                 placements.map(|bucket| opaque(bucket + (self.fine.words.fetch_add(bucket, 1) << 16)));
         }
