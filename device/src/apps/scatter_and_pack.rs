@@ -4,8 +4,8 @@
 //!   elsewhere. [`scatter`] writes these rows.
 //! * *Packed rows* follow each other without padding. The segments are processed in classes of similar
 //!   length. For each class, [`write_offsets_and_list`] lists its segments, one per *slot* of the list. An
-//!   ordinary call selects from the listed segments, and [`pack`] then writes their items. If the call has a
-//!   mask, [`count_items`] first finds the length of each packed row.
+//!   ordinary top-k call then selects from the listed segments, and [`pack`] writes their items. If the call
+//!   has a mask, [`count_items`] first finds the length of each packed row.
 
 use crate::arch::global::Global;
 use crate::arch::shared::Shared;
@@ -19,8 +19,8 @@ use crate::primitives::{
 };
 use cluster_topk_abi::params::{CountItemsParams, Eligibility, PackParams, ScalarForm, ScatterParams};
 
-/// Divides the grid's threads among rows, with 2^`threads_log2` consecutive threads per row. Returns this
-/// thread's row, its rank among the row's threads, and the number of threads per row.
+/// Divides the grid's threads among rows, or other units of work, with 2^`threads_log2` consecutive threads
+/// per row. Returns this thread's row, its rank among the row's threads, and the number of threads per row.
 #[inline(always)]
 pub(super) fn thread_row_assignment<const THREADS: u32>(threads_log2: u32) -> (u64, u32, u32) {
     let global_thread = u64::from(thread::block_index()) * u64::from(THREADS) + u64::from(thread::index());
@@ -29,7 +29,7 @@ pub(super) fn thread_row_assignment<const THREADS: u32>(threads_log2: u32) -> (u
 }
 
 /// Writes each selected key at its original index in a sparse row. The host first launches this kernel with
-/// `params.indices` set to 0, in which case it clears the rows instead.
+/// the address `params.indices` set to 0, in which case the kernel clears the rows instead.
 ///
 /// # Safety
 ///
@@ -54,7 +54,7 @@ pub unsafe fn scatter<K: Key, const THREADS: u32>(params: &ScatterParams) {
         threads,
     ) {
         let element = row * u64::from(params.pitch) + u64::from(i);
-        // If the call passes no keys, the row only marks the selected positions with a 1.
+        // If the call passes no keys, the row is a mask, which has the integer 1 at the selected positions.
         let key = if params.keys == 0 { K::from_u64(1) } else { keys.load(element) };
         // The clamp keeps all accesses within the row, even if the workspace holds garbage.
         out.store(indices.load(element).min(params.length - 1).into(), key);
@@ -156,6 +156,7 @@ pub unsafe fn write_offsets_and_list(params: &PackParams) {
         }
         // The list can overflow only if the call's offsets are invalid, so that segments overlap.
         if is_listed && slot < params.slots {
+            // A row that would extend past the outputs' capacity gets a smaller `k`.
             let (begin, k) = (segment.start_in_buffer(), (params.capacity - row_offset).min(count.into()));
             write_slot(slot, [begin, begin + u64::from(segment.len())], k as u32, segment_index);
         }

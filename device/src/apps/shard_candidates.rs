@@ -18,7 +18,9 @@ use crate::primitives::segment::Segment;
 use crate::primitives::{block_reduce_add, block_reduce_scratch_words, strided};
 use cluster_topk_abi::params::{RegularSamples, ShardCandidateParams};
 
-/// Copies this rank's candidates of each segment to their position in the segment's output row.
+/// Copies this rank's candidates of each segment to their position in the segment's output row, and writes
+/// the segment's total number of candidates. If the address `params.sample_keys` is 0, it only copies each
+/// whole list to the start of its output row.
 ///
 /// # Safety
 ///
@@ -27,6 +29,7 @@ use cluster_topk_abi::params::{RegularSamples, ShardCandidateParams};
 /// live device memory.
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32>(params: &ShardCandidateParams) {
+    // `max(1)` shows the compiler that the divisor is not 0, so that it emits no check.
     let blocks_per_segment = params.blocks_per_segment.max(1);
     let segment_index = u64::from(thread::block_index() / blocks_per_segment);
     let list = Segment::<K>::new(&params.call, segment_index);
@@ -95,7 +98,8 @@ unsafe fn count_candidates<K: Key, const THREADS: u32>(
     // `samples_for_k` − 1 samples before it.
     // SAFETY: the launch provides the shared memory.
     let cutoff_slot = unsafe { Shared::<u32>::carve(0, 1) };
-    // If another rank has sent unsorted samples, there may be no such sample, and slot 0 is used instead. The
+    // This word of shared memory receives the cutoff sample's slot, that is, its index in `row.keys`. If
+    // another rank has sent unsorted samples, there may be no cutoff sample, and slot 0 is used instead. The
     // result is then meaningless, but no access is out of bounds.
     if thread::index() == 0 {
         cutoff_slot.store(0, 0);

@@ -27,10 +27,14 @@ impl FastExponent {
         })
     }
 
+    /// Returns (`logit` − best logit) / temperature. For the logit −∞ the result is NaN, which also gives the
+    /// weight 0.
     #[inline(always)]
     pub(super) fn exponent(self, logit: f32) -> f32 {
         let distance = self.best_logit - logit;
         let quotient = distance * self.inverse_temperature;
+        // The inner `multiply_add` is the remainder of the division, and the outer one adds remainder /
+        // temperature to the quotient.
         -multiply_add(multiply_add(-self.temperature, quotient, distance), self.inverse_temperature, quotient)
     }
 }

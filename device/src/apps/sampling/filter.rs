@@ -1,9 +1,9 @@
 //! Writes a copy of each row in which the tokens that the filters remove are −∞.
 //!
 //! 1. One pass finds the largest and the smallest logit.
-//! 2. Top-k and top-p each take one search (`cutoff_search`) to find their cutoff.
-//! 3. A final pass writes the row. Each token is read and written by the same thread, so the output may be
-//!    the input itself.
+//! 2. Up to two searches (`cutoff_search`) find the cutoff of top-k and top-p.
+//! 3. A final pass writes the row. In this pass, each token is read and written by the same thread, so the
+//!    output may be the input itself.
 
 use super::cutoff_search::{CountedTokens, CutoffSearch, CutoffSearchMemory};
 use super::group;

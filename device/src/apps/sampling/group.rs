@@ -5,7 +5,7 @@
 
 pub(super) use blocks::{arrive_relaxed, load_from, rank, row, store_to, sync, wait, width, width_log2};
 
-/// The group operations for a cluster.
+/// The group operations for a cluster. Each cluster has one row, so `row` returns the cluster's index.
 #[cfg(feature = "cluster")]
 mod blocks {
     pub(in super::super) use crate::arch::cluster::{arrive_relaxed, index as row, sync, wait, width};

@@ -1,4 +1,5 @@
-//! Closed intervals of logits, and their subdivision into *parts*. A histogram has one bucket for each part.
+//! Closed intervals of logits, and their subdivision into *parts*. When the cutoff search subdivides an
+//! interval, its histogram has one bucket for each part.
 //!
 //! The parts are computed from [*descending keys*](to_descending_key), which number the `f32` values
 //! consecutively from the largest to the smallest.

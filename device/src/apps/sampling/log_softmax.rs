@@ -54,8 +54,8 @@ pub unsafe fn run<K: Scalar>(params: &LogSoftmaxParams) {
     if known_best_logit.is_some() {
         group::wait();
     }
-    // Every thread may read the row's first output above. The barrier in this reduction ensures that all of
-    // them have done so before `write` overwrites that output.
+    // Every thread may have read the row's first output, to get `known_best_logit`. The barrier in this
+    // reduction ensures that all of them have done so before `write` overwrites that output.
     let total = WideSum(total_slot.sum_each_u64(total.normalized().0));
     output.write((softmax, total), (first_output, first_logit), group::width() * THREADS);
 }
@@ -129,6 +129,8 @@ impl<'p, K: Scalar> LogSoftmaxOutput<'p, K> {
                 k,
                 NO_TOKEN,
             );
+            // Without the offset, the token is a column. `NO_TOKEN` ends up past the end of the row, and so
+            // loads nothing.
             self.logits.load_logit(token.wrapping_sub(first_id))
         };
         if is_above_neg_infinity(logit) { logit } else { f32::NEG_INFINITY }
@@ -146,6 +148,7 @@ impl<'p, K: Scalar> LogSoftmaxOutput<'p, K> {
         step: u32,
     ) {
         let LogSoftmaxParams { k, words_per_token, log_sum_exps, .. } = *self.params;
+        // Even if `k` is 0, the first thread must continue, because it writes the log-sum-exp.
         if first_output >= k.max(1) {
             return;
         }

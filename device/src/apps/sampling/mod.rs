@@ -40,7 +40,9 @@
 //! | empty slot | a column whose id is −1. It is excluded like a masked token |
 //! | group | the blocks that share a row |
 //! | team | the threads that share a short row |
-//! | item | one of a thread's logits |
+//! | item | one of a thread's logits. Unlike in the selection kernels, it need not have been selected |
+//! | pass | a loop over the logits of a row |
+//! | ties | tokens that have the same logit |
 //! | tile | the eight logits that a thread loads at once |
 //! | control thread | the thread that does a block's single-threaded work, such as loading the row's parameters |
 //! | reduction slot | the shared memory that one reduction uses as scratch space |
@@ -54,9 +56,9 @@
 //! # Registers
 //!
 //! The kernels for long rows have few registers to spare. They therefore keep some state in shared memory,
-//! and recompute cheap values at each use. [`opaque`] and the functions named `rematerialize` return their
-//! values unchanged, and only stop the compiler from computing derived values early and holding them in
-//! registers.
+//! and recompute cheap values at each use. [`opaque`] and `rematerialize_rule` return their argument
+//! unchanged, and `rematerialize::thread_index` returns the thread's index. Their only purpose is to stop the
+//! compiler from computing derived values early and holding them in registers.
 
 mod check;
 mod cutoff_search;
@@ -86,10 +88,11 @@ use race::BestContender;
 /// The token −1, which means that there is no token.
 const NO_TOKEN: u32 = u32::MAX;
 
-/// The block size of the kernels that read whole rows.
+/// The block size of the kernels for long rows.
 const THREADS: u32 = SamplingParams::MAX_THREADS;
 
-/// Writes the id of the `winner` of a row's race. One thread per row calls this function.
+/// Writes the id of the `winner` of a row's race plus `params.first_id`, or −1 if there is no winner. One
+/// thread per row calls this function.
 ///
 /// If log-probabilities are requested, the function also writes either the winner's `log_probability` among
 /// the survivors, or a logit that the log-softmax kernel needs next (see [`PassedLogit`]). `best_logit` is

@@ -39,7 +39,8 @@ impl StagedParameters {
         Self(region)
     }
 
-    /// Returns the row's sampling rule, completed with `best_logit`, and the row's `k`.
+    /// Returns the row's sampling rule, completed with `best_logit`, and the row's
+    /// [effective `k`](SamplingRule::effective_top_k).
     #[inline(always)]
     pub(super) fn rule_and_k(&self, best_logit: f32) -> (SamplingRule, i64) {
         let words = self.0.get();

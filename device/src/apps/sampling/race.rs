@@ -29,7 +29,7 @@ pub(super) struct BestContender {
     /// The token's [race entry](SamplingRule::race_entry), whose low 32 bits are the token's id.
     pub(super) race_entry: u64,
     pub(super) logit: f32,
-    /// The token's column.
+    /// The token's column. The kernel for sorted candidates stores the candidate's rank instead.
     pub(super) token: u32,
 }
 
@@ -141,6 +141,7 @@ impl RaceFavorite {
     ) -> f32 {
         let Self { token, logit, .. } = self;
         let lower_bound = bounds.lower_bound(logit, id);
+        // The highest bound has the smallest descending key.
         from_descending_key(reduce_min(to_descending_key(if rule.may_win(logit, token, cutoff) {
             lower_bound
         } else {
@@ -203,8 +204,8 @@ impl<'p> WholeRowRace<'p> {
     /// Makes the first pass over the row, which finds the extremes of its logits. If a `temperature` is
     /// given, the pass also finds each thread's favourite.
     ///
-    /// The second result says whether this thread may have seen an empty slot, that is, a column with the id
-    /// −1.
+    /// The second result says whether this thread may have an empty slot, that is, a column with the id −1.
+    /// Without a `temperature`, the pass does not keep track of that, and the result is always true.
     ///
     /// # Safety
     ///
@@ -283,7 +284,8 @@ impl<'p> WholeRowRace<'p> {
     pub(super) unsafe fn backup_logit(&self, winner_logit: f32, slot: GroupReductionSlot) -> f32 {
         let (logit_bits, upper_bound) =
             (self.load_thread_word(LOGIT_ARRAY), f32::from_bits(self.load_thread_word(UPPER_BOUND_ARRAY)));
-        // The smallest packed value has the highest upper bound, and carries its logit in the low half.
+        // The smallest packed value has the highest upper bound, and carries its logit in the low half. The
+        // low half of `u64::MAX` is a NaN.
         let packed = u64::from(to_descending_key(upper_bound)) << 32 | u64::from(logit_bits);
         f32::from_bits(slot.reduce_min_u64(if f32::from_bits(logit_bits) > winner_logit {
             packed
@@ -292,9 +294,9 @@ impl<'p> WholeRowRace<'p> {
         }) as u32)
     }
 
-    /// Returns the winner of the race among the tokens whose sort key is at most `cutoff`. `tiles` must
-    /// include all of this thread's tiles that contain such a token. If the logits change while the kernel
-    /// runs, there may be no winner.
+    /// Returns the winner of the race among the tokens that pass min-p and whose sort key is at most
+    /// `cutoff`. `tiles` must include all of this thread's tiles that contain such a token. If the logits
+    /// change while the kernel runs, there may be no winner.
     ///
     /// # Safety
     ///
@@ -327,7 +329,8 @@ impl<'p> WholeRowRace<'p> {
             });
             self.store_favorite(favorite);
         }
-        // Each earlier call has ended with another reduction, whose barrier has freed this slot.
+        // Each earlier call of `find_winner` has ended with another reduction, whose barrier has freed this
+        // slot.
         let threshold_slot = self.threshold_slot.reuse_without_sync();
         let favorite_id = logits.id(favorite.token);
         let threshold = favorite.score_threshold((rule, cutoff), (bounds, favorite_id), |key| {

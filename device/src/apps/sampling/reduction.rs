@@ -291,6 +291,7 @@ impl GroupReductionSlot {
     /// The conditions of [`GroupReductionSlot`] apply.
     #[inline(always)]
     pub(super) unsafe fn reduce_min_pair(self, values: [u32; 2]) -> [u32; 2] {
+        // The two values travel in one `u64`, whose halves are reduced separately.
         let pack = |[low, high]: [u32; 2]| u64::from(high) << 32 | u64::from(low);
         let unpack = |packed: u64| [packed as u32, (packed >> 32) as u32];
         let reduce_in_warp = |packed| pack(unpack(packed).map(|half| warp::reduce_min(FULL_MASK, half)));

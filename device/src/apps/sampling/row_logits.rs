@@ -48,7 +48,8 @@ pub(super) struct RowLogits<'p, K> {
     readable_len: u32,
     /// The row's bitmask, in which a set bit allows a token.
     mask: Option<Global<u32>>,
-    /// The `i64` ids, as two words per column. The first word is the column's id, or −1 for an *empty slot*.
+    /// The `i64` ids, as two words per column. Only the first word, the low half, is used. It is the column's
+    /// id, or −1 for an *empty slot*.
     ids: Option<Global<u32>>,
     /// Whether the row may have empty slots, so that the passes must load the ids to exclude them.
     has_empty_slots: bool,
@@ -145,8 +146,8 @@ impl<'p, K: Scalar> RowLogits<'p, K> {
         self.ids.is_some()
     }
 
-    /// Returns a token's id, or the token itself if the row has no ids. Past the end of the row, the result
-    /// is an arbitrary value other than −1.
+    /// Returns the low 32 bits of a token's id, or the token itself if the row has no ids. If the row has
+    /// ids, a token past the end of the row gets the id 0.
     #[inline(always)]
     pub(super) fn id(&self, token: u32) -> u32 {
         // `load_once_if_below(index, position, end, fallback)` loads element `index` if `position < end`, and
@@ -381,7 +382,8 @@ impl<'p, K: Scalar> RowLogits<'p, K> {
     }
 
     /// Copies this thread's logits to `out`, writing `replacement` wherever `keep` returns false. `out` may
-    /// be the row itself, because no other thread reads these logits after the group's last barrier.
+    /// be the row itself, provided that a group barrier has followed the earlier passes. In this pass, no
+    /// other thread reads these logits.
     #[inline(always)]
     pub(super) fn write_filtered(&self, out: Global<K>, replacement: K, keep: impl Fn(f32, u32) -> bool) {
         for first_token in strided(thread_first_token(), self.length(), tile_stride()) {
@@ -448,7 +450,8 @@ impl<'p, K: Scalar> RowLogits<'p, K> {
         K::truncate(if self.is_absent_nan { u64::MAX } else { negative_infinity })
     }
 
-    /// Loads the bits of the tile that starts at `first_token`, and replaces the absent tokens.
+    /// Loads the bits of the tile that starts at `first_token`, and replaces those of absent tokens with the
+    /// bits of [`absent_logit`](Self::absent_logit).
     #[inline(always)]
     fn load_tile(&self, first_token: u32) -> LogitTile<K> {
         let (stride, absent) = (self.rows.stride, self.absent());
@@ -500,6 +503,7 @@ impl<'p, K: Scalar> RowLogits<'p, K> {
     #[inline(always)]
     pub(super) fn widen_to_f32<const N: usize>(&self, bits: [K; N]) -> [f32; N] {
         let widen = |is_bf16| bits.map(|bits| logit_from_bits(bits.widen() as u32, K::BYTES, is_bf16));
+        // Each call passes a constant, so the format is tested once for all `N` logits.
         if self.is_bf16 { widen(true) } else { widen(false) }
     }
 }

@@ -26,7 +26,8 @@ struct SortedCandidateRow<'p, K> {
     /// The candidates' logits, the largest first.
     logits: Global<K>,
     rule: SamplingRule,
-    /// The number of candidates that top-k keeps.
+    /// The number of candidates that top-k keeps. It is at most 1 for a greedy row, and 0 if no logit is
+    /// above −∞.
     k: u32,
     race: ExponentialRace,
 }
@@ -87,6 +88,8 @@ pub unsafe fn run<K: Scalar>(params: &SamplingParams) {
     let SortedCandidateRow { rule, k, race, .. } = row;
     let [vocabulary_slot, top_p_slot, survivor_slot, winner_slot, writer_slot, ..] =
         BlockReductionSlot::all_slots();
+    // The best candidate always survives top-p, so a row with one candidate needs no pass over the
+    // vocabulary.
     let vocabulary_weight = (params.is_top_p_over_vocabulary != 0 && rule.top_p < 1.0 && k > 1).then(|| {
         RowLogits::<K>::for_group(&params.logit_rows, params.is_bf16)
             .total_fixed_weight(rule, vocabulary_slot)
@@ -98,6 +101,7 @@ pub unsafe fn run<K: Scalar>(params: &SamplingParams) {
     // This id does not include the offset `params.first_id`, because the race and `write_sampled_token` add
     // it themselves.
     let id_at = |rank: u32| row.id_of(columns.load(rank.into()));
+    // `max(1)` shows the compiler that the divisor is not 0, so that it emits no check.
     let run_length = k.div_ceil(params.threads.max(1));
     let run_start = (thread::index() * run_length).min(k);
     let run_end = (run_start + run_length).min(k);
@@ -130,8 +134,8 @@ pub unsafe fn run<K: Scalar>(params: &SamplingParams) {
     }
 
     let mut thread_best = BestContender::NONE;
-    // `consider` uses a token's column only to break ties. The candidates are sorted, so their ranks can
-    // stand in for their columns.
+    // `consider` uses a token's column only to choose between equal race entries. The candidates are sorted,
+    // so their ranks can stand in for their columns.
     (run_start..survivors_end)
         .for_each(|rank| thread_best.consider((rule, race), logit(rank), [rank, id_at(rank)]));
     let winning_entry = winner_slot.reduce_min_u64(params.threads, thread_best.race_entry);

@@ -6,12 +6,13 @@
 //! | the tokens that top-k and min-p keep | [`TopK`](FilterStep::TopK), [`TopP`](FilterStep::TopP) |
 //! | the whole vocabulary | [`TopKAndTopP`](FilterStep::TopKAndTopP) |
 //!
-//! A call can ask top-k to keep all tokens that tie with the k-th token. `TopKAndTopP` is then also followed
-//! by `TopP`.
+//! A call of the filter kernel can ask top-k to keep all tokens that tie with the k-th token. `TopKAndTopP`
+//! is then also followed by `TopP`.
 //!
-//! The result equals that of [`SamplingRule::find_cutoff_and_weight`]. The kernels run the steps in a loop,
-//! so that they contain the search code only once. With few rows, fetching the instructions of a second copy
-//! would take a large part of the call's time.
+//! The same tokens survive as with [`SamplingRule::find_cutoff_and_weight`], or with
+//! `FilterRule::find_cutoff` in the filter kernel. The kernels run the steps in a loop, so that they contain
+//! the search code only once. With few rows, fetching the instructions of a second copy would take a large
+//! part of the call's time.
 
 use super::cutoff_search::WeightTotals;
 use super::opaque_condition;
@@ -88,8 +89,8 @@ impl RowFilters {
         }
     }
 
-    /// Returns the limit that `step` searches for. Only the control thread may call this, since it owns
-    /// `totals`.
+    /// Returns the limit on the count and the weight that defines the cutoff token of `step`. Only the
+    /// control thread may call this, since it owns `totals`.
     #[inline(always)]
     pub(super) fn limit(self, step: FilterStep, totals: &WeightTotals) -> CutoffLimit {
         // The cutoff token is the first one that exceeds the limit, so a limit of `k − 1` finds the k-th

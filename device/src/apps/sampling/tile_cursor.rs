@@ -81,6 +81,7 @@ impl TileCursor {
     /// Returns the current tile's bit in a [`TileBitmask`].
     #[inline(always)]
     pub(super) const fn tile_bit(self) -> TileBitmask {
+        // `wrapping_shr` takes the index modulo 32, so tile `i + 32` gets the bit of tile `i`.
         (1u32 << (TileBitmask::BITS - 1)).wrapping_shr(self.tile_index)
     }
 }

@@ -3,13 +3,15 @@
 //! 1. The first pass (`WholeRowRace::first_pass`) finds the largest logit. In most rows it also finds each
 //!    thread's *favourite*, the token with the highest score upper bound. Greedy sampling then only has to
 //!    locate the largest logit.
-//! 2. If the winner of a race is likely to pass the filters, the kernel samples first, and then verifies the
-//!    winner (`check::sample_and_verify`).
-//! 3. Otherwise, or if the check is inconclusive, top-k and top-p each take one search (`search_cutoff`), and
-//!    the kernel samples from the tokens that remain. A row without these filters needs only the race.
+//! 2. If the winner of a race is likely to pass top-k and top-p, and the survivors' total weight is not
+//!    needed for a log-probability, the kernel samples first, and then verifies the winner
+//!    (`check::sample_and_verify`).
+//! 3. Otherwise, or if the check is inconclusive, the kernel searches for the cutoff of top-k and top-p
+//!    (`search_cutoff`), and samples from the tokens that remain. A row without these filters needs only the
+//!    race, unless the total weight is needed.
 //!
-//! A call that has no top-k, no top-p and no log-probability therefore reads the row once, and most other
-//! calls read it twice.
+//! A call that has no top-k, no top-p and no log-probability therefore usually reads the row once, and most
+//! other calls read it twice.
 
 use super::check::{self, MIN_SURVIVAL_CHANCE};
 use super::cutoff_search::{CountedTokens, CutoffSearch, CutoffSearchMemory, is_control_thread};
@@ -53,7 +55,8 @@ pub unsafe fn run<K: Scalar, const HAS_IDS: bool>(params: &SamplingParams) {
         RowFilters { rule, k: k as u32, is_top_p_over_vocabulary: params.is_top_p_over_vocabulary != 0 }
     };
     let is_writer = || group::rank() == 0 && is_control_thread();
-    // A greedy row, or a row with `k` = 1, has one candidate. A row without a logit above −∞ has none.
+    // A greedy row, or a row with `k` = 1, has one *candidate*: a token that can be sampled. A row without a
+    // logit above −∞ has none.
     let candidate_count = filters().rule.candidate_count(filters().k.into(), params.max_k);
     if candidate_count <= 1 {
         let best_logit = extremes.row_range.max_logit;
@@ -137,6 +140,7 @@ unsafe fn first_pass_temperature<K: Scalar>(
     if is_greedy | (params.max_k <= MAX_SMALL_K) {
         return None;
     }
+    // Wait until the row's parameters and the race's random key are in shared memory.
     block::sync();
     // The best logit is not known yet, and is not needed here.
     let (rule, k) = parameters.rule_and_k(0.0);
@@ -170,7 +174,8 @@ unsafe fn cutoff_for_rejection_sampling<K: Scalar>(
     check.has_survival_chance(MIN_SURVIVAL_CHANCE, racing_tokens).then_some(cutoff)
 }
 
-/// Searches for the row's cutoff. Returns the cutoff, and this thread's tiles that may contain a survivor.
+/// Searches for the row's cutoff, and leaves the survivors' total weight in `memory`. Returns the cutoff, and
+/// this thread's tiles that may contain a survivor.
 ///
 /// # Safety
 ///

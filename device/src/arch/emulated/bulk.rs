@@ -20,9 +20,9 @@ pub const ALIGN: u32 = 16;
 /// * Both addresses and the byte count must be multiples of [`ALIGN`].
 /// * `from` must not be empty, and must fit in `to`.
 /// * The current phase of `barrier` must expect the copied bytes.
-/// * A barrier must separate all earlier ordinary accesses to the destination from this call. A thread that
-///   wrote to the destination must also have called [`super::fence::proxy_async`] between its writes and that
-///   barrier.
+/// * Every thread that has made an ordinary access to the destination must since have synchronised with the
+///   calling thread, for example at a block barrier. A thread that wrote to the destination must also have
+///   called [`super::fence::proxy_async`] between its writes and that synchronisation.
 /// * No thread may access the destination until the phase completes.
 /// * No thread may write to the source while the kernel runs.
 ///

@@ -1,5 +1,6 @@
-//! Maps logits to the buckets of a row's histogram. The buckets are equally wide intervals of logits, and
-//! bucket 0 contains the best logit. Their width affects only the speed of a search, never its result.
+//! Maps logits to the buckets of a row's coarse histogram. The buckets before the [`TAIL_BUCKET`] are equally
+//! wide intervals of logits, and bucket 0 contains the best logit. Their width affects only the speed of a
+//! search, never its result.
 
 use super::histogram::TAIL_BUCKET;
 use super::key_range::SortKeyRange;

@@ -19,7 +19,8 @@ use core::array::from_fn;
 
 /// Returns a bucket that bounds the top-k cutoff: that bucket and the earlier ones contain more than `k` of
 /// the tokens that [top-k chooses from](super::CountedTokens). The function counts only each thread's best
-/// logit, in the scratch histogram `fine`. It returns the [`TAIL_BUCKET`] if those logits give no bound.
+/// logit, in the scratch histogram `fine`. It also overwrites `state`. It returns the [`TAIL_BUCKET`] if
+/// those logits give no bound, and does not look for one if `k` is at least [`THREADS`].
 ///
 /// # Safety
 ///
@@ -63,8 +64,8 @@ pub(super) unsafe fn build_histogram<K: Scalar>(
     coarse: &mut CutoffHistogram,
 ) -> TileBitmask {
     let mut tiles = TileBitmask::MAX;
-    // Choose one of three passes. `add_all_logits` is for rows that need all buckets, and whose rule allows
-    // `FastExponent`.
+    // `add_all_logits` is for rows that need all buckets, and whose rule allows `FastExponent`.
+    // `add_logits_within_bound` works for any row.
     match FastExponent::for_rule(row.rule).filter(|_| last_bucket == TAIL_BUCKET) {
         _ if extremes.row_range.max_logit == extremes.row_range.min_logit => {
             add_constant_row(row, has_counts, coarse)

@@ -20,7 +20,7 @@ pub(super) const fn can_gather(bucket: CutoffBucket) -> bool {
 }
 
 /// Gathers the sort keys of the tokens in `bucket` into the list. Returns this thread's tiles that have a
-/// token in `bucket` or an earlier bucket, or `None` if the list overflows.
+/// token in `bucket` or an earlier bucket, or `None` if any block's part of the list overflows.
 ///
 /// # Safety
 ///
@@ -47,8 +47,8 @@ pub(super) unsafe fn gather_bucket<K: Scalar>(
         for_each_flagged(tile, item_mask, |logit, item| {
             fits = push(SamplingRule::sort_key(logit, first_token + item * WARP_SIZE))
         });
-        // Stop if the list is full. Otherwise flag the tile if it has a token in `bucket` or an earlier
-        // bucket.
+        // Stop if this block's part of the list is full. Otherwise flag the tile if it has a token in
+        // `bucket` or an earlier bucket.
         fits.then_some(distances.iter().fold(1f32, |min, &distance| min.min(distance)) <= 0.0)
     });
     list.all_gather().then_some(tiles)

@@ -2,8 +2,8 @@
 //! bucket that contains the cutoff token.
 //!
 //! Each thread is responsible for one bucket, so each warp has a *run* of 32 buckets. The sums of the runs
-//! are stored after the buckets. One warp can then locate the cutoff in two steps: first its run, then its
-//! bucket.
+//! are stored after the [`THREADS`] buckets, so those of run `i` have the index `THREADS + i`. One warp can
+//! then locate the cutoff in two steps: first its run, then its bucket.
 
 use super::state::{CutoffBucket, CutoffState};
 use crate::apps::sampling::tile::{LogitTile, for_each_flagged, item_mask_where};
@@ -170,6 +170,7 @@ impl CutoffHistogram {
             }
             block::sync();
             for (word_number, (&sum, &peer_word)) in (0..).zip(self.load(bucket).iter().zip(&peer_words)) {
+                // Skip the remote store if the peer already has this value.
                 if is_remote_peer & (sum != peer_word) {
                     group::store_to(peer, words, word_index(word_number, bucket), sum);
                 }
@@ -178,8 +179,9 @@ impl CutoffHistogram {
         group::sync();
     }
 
-    /// Computes the sums of each run, after a barrier that waits for all additions to the histogram. Only the
-    /// first `used_buckets` buckets may contain tokens, and their number must be a multiple of 32.
+    /// Executes a block barrier to wait for all additions to the histogram, and then computes the sums of
+    /// each run of 32 buckets. Only the first `used_buckets` buckets may contain tokens, and their number
+    /// must be a multiple of 32.
     ///
     /// # Safety
     ///
@@ -262,8 +264,9 @@ impl CutoffHistogram {
         limit: CutoffLimit,
         mut preceding_sums: TokenSums,
     ) -> (CutoffBucket, TokenSums) {
-        // The first iteration searches the runs, and the second searches the buckets of one run. `opaque`
-        // keeps the compiler from unrolling the loop, which would duplicate its code.
+        // The first iteration searches the runs, whose sums start at the index `THREADS`. The second searches
+        // the buckets of one run. `opaque` keeps the compiler from unrolling the loop, which would duplicate
+        // its code.
         let mut first_index = opaque(THREADS);
         loop {
             let lane_sums = self.bucket_sums(first_index + rematerialize::thread_index() % WARP_SIZE);
@@ -292,7 +295,8 @@ impl CutoffHistogram {
     }
 }
 
-/// Returns the shared-memory index of one of a bucket's four [`BucketWords`].
+/// Returns the shared-memory index of one of a bucket's four [`BucketWords`]. Each of the four arrays has
+/// [`THREADS`] buckets, followed by the sums of [`WARP_SIZE`] runs.
 #[inline(always)]
 const fn word_index(word_number: u32, bucket: u32) -> u32 {
     word_number * (THREADS + WARP_SIZE) + bucket

@@ -1,5 +1,5 @@
-//! Ranges of [sort keys](SamplingRule::sort_key), and their subdivision into *parts*. A histogram has one
-//! bucket for each part.
+//! Ranges of [sort keys](SamplingRule::sort_key), and their subdivision into *parts*. The fine histogram has
+//! one bucket for each part.
 
 use crate::apps::sampling::THREADS;
 use crate::apps::sampling::reduction::{BlockReductionSlot, warp_min_u64};

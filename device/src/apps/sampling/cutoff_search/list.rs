@@ -35,8 +35,8 @@ impl CutoffList {
         }
     }
 
-    /// Clears this block's part of the list. A barrier must follow, and it must be a group barrier if the
-    /// list has been used before.
+    /// Clears this block's part of the list. The caller must then execute a block barrier, or a group barrier
+    /// if the list has been used before.
     #[inline(always)]
     pub(super) fn clear(&mut self) {
         if rematerialize::thread_index() == 0 {

@@ -5,7 +5,7 @@
 //!    of the tokens in each [bucket](buckets). The *tail bucket* holds all logits that are too low for the
 //!    other buckets. With a small `k`, the threads' largest logits give a bound that excludes most tokens
 //!    from the histogram.
-//! 2. A pass [gathers](gather) the sort keys of the cutoff token's bucket into a list. Later passes read only
+//! 2. A pass [gathers](gather) the sort keys of the cutoff token's bucket into a list. Later passes need only
 //!    the tiles that have a token in that bucket or a better one.
 //! 3. While many tokens remain, a *fine* histogram of their sort keys [narrows the range](rank).
 //! 4. The last few tokens, the [finalists], are compared with each other.
@@ -67,7 +67,8 @@ use list::CutoffList;
 use row::CutoffRow;
 use state::CutoffState;
 
-/// The shared-memory regions of a cutoff search. Each step of the search borrows the regions that it needs.
+/// The shared-memory regions of a cutoff search. Each function of the search borrows the regions that it
+/// needs.
 pub(super) struct CutoffSearchMemory {
     /// The histogram of the whole row.
     coarse_histogram: CutoffHistogram,
@@ -106,7 +107,8 @@ impl CutoffSearchMemory {
     /// can still follow.
     ///
     /// Returns `(bound, count)`. The `k` best tokens all have sort keys of at most `bound`, and about `count`
-    /// tokens pass the bound. Returns `None` if `k` is at least [`THREADS`], or if all logits are equal.
+    /// tokens pass the bound. Returns `None` if `k` is at least [`THREADS`], or if all logits above −∞ are
+    /// equal.
     ///
     /// # Safety
     ///
@@ -124,8 +126,9 @@ impl CutoffSearchMemory {
         let row = CutoffRow::new(logits, filters, extremes, CountedTokens::NonzeroWeight);
         match count::top_k_bucket_bound(&row, extremes, filters.k, &mut self.fine_histogram, &mut self.state)
         {
-            // There is no bound, so all tokens pass. The tokens in the tail bucket have negligible weight, so
-            // the count leaves them out.
+            // There is no bound, so all tokens pass. At most `k` threads have a counted token before the tail
+            // bucket, and the tail's tokens have negligible weight, so `k` serves as the estimate of the
+            // count.
             TAIL_BUCKET => Some((u64::MAX, filters.k)),
             bucket => {
                 // The column `u32::MAX` makes the bound include all tokens with this logit.
@@ -143,12 +146,13 @@ impl CutoffSearchMemory {
     }
 }
 
-/// A search for the top-k and top-p cutoffs of one long row. Call [`begin`](Self::begin) once, and then
-/// [`find_cutoff`](Self::find_cutoff) for each [`FilterStep`].
+/// Runs the searches for the top-k and top-p cutoffs of one long row. Call [`begin`](Self::begin) once, and
+/// then [`find_cutoff`](Self::find_cutoff) for each [`FilterStep`].
 pub(super) struct CutoffSearch<'l, 'p, K> {
     row: CutoffRow<'l, 'p, K>,
     memory: &'l mut CutoffSearchMemory,
-    /// Whether an earlier step may have filled the list, which must then be cleared before it is used again.
+    /// Whether an earlier search may have filled the list, which must then be cleared before it is used
+    /// again.
     list_needs_clearing: bool,
 }
 
@@ -165,7 +169,8 @@ impl<'l, 'p, K: Scalar> CutoffSearch<'l, 'p, K> {
         Self { row: CutoffRow::new(logits, filters, extremes, counted), memory, list_needs_clearing: false }
     }
 
-    /// Builds the histogram of the row, and returns the first step to run.
+    /// Builds the coarse histogram of the row, sets the [`WeightTotals`], and returns the first
+    /// [`FilterStep`] to run.
     ///
     /// # Safety
     ///
@@ -242,7 +247,8 @@ impl<'l, 'p, K: Scalar> CutoffSearch<'l, 'p, K> {
     }
 
     /// Narrows the search to one bucket of the coarse histogram, and tries to gather that bucket into the
-    /// list. Returns false if the bucket is [overfull] or is the tail bucket.
+    /// list. Returns false if the bucket is the tail bucket or is [overfull], or if one block's tokens
+    /// overflow that block's part of the list.
     ///
     /// # Safety
     ///

@@ -1,5 +1,6 @@
 //! The slow path of the [cutoff search](super), for a bucket that cannot be gathered directly: the tail
-//! bucket, or an *overfull* bucket, which has more tokens than the list can hold.
+//! bucket, or an *overfull* bucket, which has more tokens than the list can hold. It also handles a bucket
+//! whose tokens have overflowed one block's part of the list.
 //!
 //! Each round divides the logits of the remaining tokens into parts, counts the parts in the fine histogram,
 //! and keeps only the part with the cutoff token. The passes read only the tiles that contain one of the
@@ -107,8 +108,9 @@ unsafe fn gather_remaining<K: Scalar>(
     list.all_gather()
 }
 
-/// Returns the same set of tokens, described by the tightest interval and by only the tiles that contain
-/// them. These tokens may still be most of the row, so the pass avoids branches on individual logits.
+/// Shrinks the interval and the tiles of `remaining` as far as possible without losing a token, and returns
+/// the result. A warp that would still need many tiles keeps all of them. These tokens may still be most of
+/// the row, so the pass avoids branches on individual logits.
 ///
 /// # Safety
 ///

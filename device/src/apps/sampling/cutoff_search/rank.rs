@@ -39,7 +39,8 @@ pub(super) unsafe fn find_cutoff_in_list<K: Scalar>(
         let mut histogram_range = SortKeyRange::EMPTY;
         if is_first_round {
             // Estimating the range from the bucket saves a pass over the list. If the estimate is off, this
-            // round merely discards fewer tokens.
+            // round merely discards fewer tokens. That happens after `overfull` has subdivided the bucket,
+            // because `state` then holds the index of a fine bucket.
             histogram_range = row.buckets.approximate_key_range(state.bucket().index);
             block::sync();
         } else {

@@ -16,6 +16,7 @@ pub(in super::super) enum CountedTokens {
     /// Every token whose logit is above −∞. The filter kernel uses this.
     AboveNegInfinity,
     /// Only the tokens that pass min-p and have a nonzero fixed-point weight, since no others can be sampled.
+    /// The sampling kernel uses this.
     NonzeroWeight,
 }
 

@@ -6,7 +6,8 @@ use crate::primitives::region::SharedRegion;
 use cluster_topk_abi::params::CutoffSearchLayout;
 use cluster_topk_abi::sampling::{CutoffLimit, TokenSums, WideSum};
 
-/// The histogram bucket to which a search has been narrowed.
+/// The bucket to which a search has been narrowed. It belongs to whichever histogram, coarse or fine,
+/// narrowed the search last.
 #[derive(Clone, Copy)]
 pub(super) struct CutoffBucket {
     pub(super) index: u32,
@@ -23,8 +24,8 @@ impl CutoffBucket {
     }
 }
 
-/// The limit that a search looks for, the bucket to which it has been narrowed, and finally its result. Only
-/// one thread at a time may call a method that writes.
+/// The [`CutoffLimit`] of a search, the bucket to which the search has been narrowed, and finally its result.
+/// Only one thread at a time may call a method that writes.
 pub(super) struct CutoffState(SharedRegion<u64>);
 
 impl CutoffState {

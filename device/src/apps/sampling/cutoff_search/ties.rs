@@ -58,7 +58,7 @@ unsafe fn find_tied_token<K: Scalar>(
     slot: &mut GroupReductionSlot,
 ) -> u32 {
     // Without `opaque`, the compiler would divide at the start of the search, and keep the result in a
-    // register.
+    // register. `max(1)` shows the compiler that the divisor is not 0, so that it emits no check.
     let tokens_per_block = opaque(row.logits.length()).div_ceil(group::width().max(1));
     let tokens_per_warp = tokens_per_block.div_ceil(THREADS * ITEMS_PER_TILE) * TOKENS_PER_WARP_TILE;
     let start = (group::rank() * THREADS + rematerialize::thread_index()) / WARP_SIZE * tokens_per_warp;

@@ -9,7 +9,7 @@ use cluster_topk_abi::params::CutoffSearchLayout;
 use cluster_topk_abi::sampling::{SamplingRule, WideSum};
 
 /// Returns whether this is the block's *control thread*, which maintains the [`WeightTotals`] and computes
-/// the limits. It is the last thread, because the last warp has the fewest logits.
+/// each search's `CutoffLimit`. It is the last thread, because the last warp has the fewest logits.
 #[inline(always)]
 pub(in super::super) fn is_control_thread() -> bool {
     rematerialize::thread_index() == THREADS - 1

@@ -76,9 +76,9 @@ impl<'r> CutoffBisection<'r> {
         }
     }
 
-    /// Implements [`CutoffFinder::find`]. Returns the sort key of the cutoff token and the total weight of
-    /// the tokens before it, or `None` if this team does not need the search. That weight takes an extra
-    /// pass, so it is valid only if `WITH_WEIGHT` is true.
+    /// Implements both methods of [`CutoffFinder`]. Returns the sort key of the cutoff token and the total
+    /// weight of the tokens before it, or `None` if this team does not need the search. That weight takes an
+    /// extra pass, so it is valid only if `WITH_WEIGHT` is true.
     ///
     /// # Safety
     ///
@@ -97,6 +97,8 @@ impl<'r> CutoffBisection<'r> {
         let logit = if is_weight_limit {
             self.logit_at_weight_limit(limit.max_fixed_weight, is_needed)
         } else {
+            // If `max_tokens` is 0, the cutoff token has the best logit, which `bisect` returns without a
+            // search.
             self.bisect(self.remaining_interval, is_needed & (limit.max_tokens > 0), |pivot, _| {
                 row.count_tokens_above(pivot) > limit.max_tokens
             })
@@ -189,6 +191,8 @@ impl<'r> CutoffBisection<'r> {
         is_needed: bool,
         is_above: impl Fn(f32, bool) -> bool,
     ) -> f32 {
+        // The teams of a warp must run the same number of rounds, so they take the maximum. `| 1` keeps the
+        // argument of `ilog2` from being 0.
         let mut rounds = ROUNDS_PER_SHRINK + warp::reduce_max(FULL_MASK, (self.remaining_tokens | 1).ilog2());
         let mut is_searching = is_needed & interval.has_multiple_values();
         while any_team(is_searching) {
@@ -256,6 +260,8 @@ pub(super) unsafe fn count_ties_after(row: &TeamRow<'_>, sort_key: Option<u64>) 
     if !any_team(sort_key.is_some()) {
         return 0;
     }
+    // The low half of a sort key is the token. No logit equals NaN, so a team without a sort key counts no
+    // ties.
     let (logit, token) = sort_key
         .map_or((f32::NAN, 0), |sort_key| (SamplingRule::logit_from_sort_key(sort_key), sort_key as u32));
     let tie_mask = row.tie_mask(logit);

@@ -4,8 +4,8 @@
 //! For a few thousand logits, the histograms and lists of a cutoff search would cost more than all the work
 //! on the logits themselves. A team instead loads its row into registers, and finds the cutoffs by bisection.
 //! It applies the same rules as the CPU engine, [`SamplingRule::find_cutoff_and_weight`] and
-//! [`FilterRule::find_cutoff`]. Every step works on the copy in registers, so the steps agree with each other
-//! even if the row changes in memory while the kernel runs.
+//! [`FilterRule::find_cutoff`]. The searches and the race all work on the copy in registers, so they agree
+//! with each other even if the row changes in memory while the kernel runs.
 //!
 //! The teams of a warp run in lockstep. If only one row needs a step, the other teams run it too and ignore
 //! the result.
@@ -113,6 +113,7 @@ pub unsafe fn filter<K: Scalar>(TeamParams { base: params, layout }: &TeamFilter
     );
     // The cutoff is known without a search if top-k and top-p keep either all tokens or none.
     let trivial_cutoff = rule.trivial_cutoff(logits.length());
+    // Only top-p needs the weights. Min-p is applied later, by `rule.keeps`.
     let mut vocabulary_weight = None;
     if any_team(rule.sampling.top_p < 1.0) {
         vocabulary_weight = row.compute_weights(rule.sampling, params.is_top_p_over_vocabulary != 0);

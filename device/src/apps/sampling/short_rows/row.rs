@@ -27,8 +27,8 @@ macro_rules! for_chunks {
     (light, $($rest:tt)*) => { for_chunks!(@every 2, [0 1 2 3 4 5 6 7], $($rest)*) };
     (@every $step:literal, [$($chunk:literal)*], $items:expr, |$first:ident| $body:expr) => {{
         const { assert!([$($chunk),*].len() * ITEMS_PER_CHUNK == MAX_ITEMS) };
-        // Without `opaque`, the result of each comparison would occupy a predicate register throughout the
-        // kernel, and there are too few of those.
+        // Without `opaque`, the result of each chunk's comparison with `items` would occupy a predicate
+        // register throughout the kernel, and there are too few of those.
         let items = opaque($items);
         'chunks: {$({
             let chunk: usize = $chunk;
@@ -67,7 +67,8 @@ pub(super) struct TeamRow<'t> {
     /// The thread's logits. A token that is excluded or past the end of the row has
     /// [`RowLogits::absent_logit`].
     logits: [f32; MAX_ITEMS],
-    /// The weights of the logits. They are 0 until [`compute_weights`](Self::compute_weights) has run.
+    /// The weights of the logits, or 0 for the tokens that min-p removes. All weights are 0 until
+    /// [`compute_weights`](Self::compute_weights) has run.
     weights: [f32; MAX_ITEMS],
     has_weights: bool,
 }
@@ -182,9 +183,9 @@ impl<'t> TeamRow<'t> {
         vocabulary_weight
     }
 
-    /// Returns this thread's highest-scoring *contender* among the tokens whose sort key is at most `cutoff`.
-    /// A contender is a token that the cheap score bounds of the [race](crate::apps::sampling::race) cannot
-    /// rule out.
+    /// Returns this thread's highest-scoring *contender* among the tokens that pass min-p and whose sort key
+    /// is at most `cutoff`. A contender is a token that the cheap score bounds of the
+    /// [race](crate::apps::sampling::race) cannot rule out.
     ///
     /// `id_of` maps a token to its id. [`compute_weights`](Self::compute_weights) must have run.
     ///
@@ -250,8 +251,8 @@ impl<'t> TeamRow<'t> {
         self.team.sum_wide(sum)
     }
 
-    /// Returns the count and the total weight of the row's tokens above −∞. Only top-k needs the count, so if
-    /// `k` is at least the row length, the count may simply be that length.
+    /// Returns the count of the row's tokens above −∞, and their [total weight](Self::total_fixed_weight).
+    /// Only top-k needs the count, so if `k` is at least the row length, the count may simply be that length.
     ///
     /// # Safety
     ///
@@ -263,7 +264,8 @@ impl<'t> TeamRow<'t> {
         TokenSums { token_count, fixed_weight: self.total_fixed_weight() }
     }
 
-    /// Returns the total fixed-point weight of the row, or 0 if the weights have not been computed.
+    /// Returns the total fixed-point weight of the row, or 0 if the weights have not been computed. Once
+    /// [`compute_weights`](Self::compute_weights) has returned, the tokens that min-p removes add nothing.
     ///
     /// # Safety
     ///

@@ -75,7 +75,8 @@ impl Team {
     /// Returns the number of this thread's items whose token index is less than `token`.
     #[inline(always)]
     pub(super) fn items_before(&self, token: u32) -> u32 {
-        // This is `(token − token(0)) / threads`, rounded up.
+        // This is `(token − token(0)) / threads`, rounded up. `max(1)` shows the compiler that the divisor is
+        // not 0, so that it emits no check.
         token.wrapping_add(self.threads() - 1 - self.token(0)) / self.threads().max(1)
     }
 
@@ -101,8 +102,8 @@ impl Team {
     ) -> [u32; N] {
         const WARPS: u32 = TeamLayout::MAX_THREADS / WARP_SIZE;
         const { assert!(N as u32 * WARPS <= TeamLayout::REDUCTION_SLOT_WORDS) };
-        // Without `opaque`, the result of each comparison would occupy a predicate register throughout the
-        // kernel, and there are too few of those.
+        // Without `opaque`, the result of each comparison with `threads_log2` would occupy a predicate
+        // register throughout the kernel, and there are too few of those.
         let threads_log2 = opaque(self.layout.threads_log2);
         if threads_log2 == 0 {
             return values;
@@ -132,6 +133,7 @@ impl Team {
         if threads_log2 == WARP_SIZE.ilog2() {
             return values;
         }
+        // The XOR switches between the offsets of the two slots, 0 and `REDUCTION_SLOT_WORDS`.
         let slot_offset =
             self.next_slot_offset.replace(self.next_slot_offset.get() ^ TeamLayout::REDUCTION_SLOT_WORDS);
         let (slot, lane) = (
@@ -163,6 +165,11 @@ impl Team {
         self.reduce(values, u32::MAX, u32::min, |value| warp::reduce_min(FULL_MASK, value))
     }
 
+    /// Returns the sum over the team of each of the `values`.
+    ///
+    /// # Safety
+    ///
+    /// The conditions of [`Team`] apply.
     #[inline(always)]
     unsafe fn sum_each<const N: usize>(&self, values: [u32; N]) -> [u32; N] {
         self.reduce(values, 0, u32::wrapping_add, |value| warp::reduce_add(FULL_MASK, value))
