@@ -1,9 +1,9 @@
 //! Sanitises the sizes, offsets and `k` that are stored in device memory, where the host cannot check them.
 //!
-//! An earlier kernel may compute these values just before the call. Every kernel therefore passes them
-//! through the functions in this module, which ensure that no value can cause an access outside the buffers.
-//! An invalid value gives a wrong result for its own segment, but does not affect other segments. There is
-//! one exception: ragged segments that invalid offsets make overlap can overwrite each other's
+//! An earlier kernel may compute these values just before the call. Every kernel therefore clamps them,
+//! usually with the functions in this module, so that no value can cause an access outside the buffers. An
+//! invalid value gives a wrong result for its own segment, but does not affect other segments. There is one
+//! exception: if invalid offsets make ragged segments overlap, those segments can overwrite each other's
 //! [collected keys](crate::params::CollectedKeys::pitch).
 //!
 //! | invalid value | replacement |
@@ -87,7 +87,7 @@ pub const fn strided_segment(params: &KernelParams, segment: u64, size: i64, sta
 }
 
 /// Returns the range of a segment in a [`SegmentForm::Offsets`] or [`SegmentForm::Windows`] batch, given its
-/// unchecked `begin` and `end`.
+/// unchecked `begin` and `end`. Both count keys, so they are multiplied by the stride between keys.
 #[must_use]
 pub const fn offset_segment(params: &KernelParams, begin: i64, end: i64) -> SegmentRange {
     let stride = arith::max(params.key_element_stride, 1);

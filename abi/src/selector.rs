@@ -16,10 +16,10 @@ pub const BASELINE_MAX_SEGMENT_SIZE: u64 = 16_384;
 /// A strategy for running a request on a GPU.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Backend {
-    /// Uses one warp or one thread block per segment, and runs on any GPU. Most of its kernels keep the keys
-    /// in registers, so it can be forced only for segments that fit in one block. A plan also reports this
-    /// backend for the serving kernel without clusters and for the prefill kernel, which support longer
-    /// segments.
+    /// Normally uses at most one thread block per segment, and runs on any GPU. Most of its kernels keep the
+    /// keys in registers, so it can be forced only for segments that fit in one block. A plan also reports
+    /// this backend for the serving kernel without clusters and for the prefill kernel, which support longer
+    /// segments. A divided launch of the serving kernel can also give a segment several blocks.
     Baseline,
     /// Uses one thread block cluster per segment. Requires compute capability 9.0 or newer, and supports
     /// segments of any length.

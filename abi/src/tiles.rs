@@ -14,8 +14,8 @@
 /// * `family` names the kernel family.
 /// * `target` is always `any`, which means that the kernel does not need clusters.
 /// * One kernel is compiled for each `key bits => blocks per SM`. Its entry point is named after the CUDA
-///   `module`, the key width and the `suffix`. Its registers are limited so that an SM can hold that many
-///   blocks.
+///   `module`, the key width and the `suffix`. Its registers are limited so that an SM can hold
+///   `blocks per SM` blocks.
 /// * Only the block kernels have `/ groups per thread`. Each thread divides its keys into that many groups,
 ///   and the best key of each group is a delegate.
 /// * The `options` part lists the key widths for which the kernel also has a form that supports options.

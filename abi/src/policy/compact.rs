@@ -17,8 +17,8 @@ pub struct CollectMemory {
 }
 
 impl CollectMemory {
-    /// Returns the threads per block for segments of up to `max_len` keys. Short segments get a single warp.
-    /// The kernels that find the k-th key use the same block size.
+    /// Returns the threads per block for segments of up to `max_len` keys. If one warp's tile holds a whole
+    /// segment, a block has a single warp. The kernels that find the k-th key use the same block size.
     #[must_use]
     pub const fn block_threads(max_len: u64) -> u32 {
         if max_len <= Self::keys_per_tile(32) as u64 { 32 } else { 256 }

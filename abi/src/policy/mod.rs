@@ -10,7 +10,7 @@
 //! | --- | --- |
 //! | ordered key | a key mapped to an unsigned integer, such that the best key is the smallest. It takes 4 or 8 bytes ([`word_bytes`]) |
 //! | ranking | finding the position of an item by comparing it with all other items of a small set, such as its bucket |
-//! | [backend](crate::selector::Backend) | a class of kernels: *baseline* (at most a block per segment), *cluster* or *grid* |
+//! | [backend](crate::selector::Backend) | a class of kernels: *baseline* (usually at most a block per segment), *cluster* or *grid* |
 //! | portable | within the limits that every GPU with clusters supports: 8 blocks per cluster, and 48 KiB of shared memory per block |
 
 mod block_memory;

@@ -22,8 +22,8 @@ impl NetworkPolicy {
 
     /// Returns the index of the shared memory word that holds `slot`.
     ///
-    /// Four words of padding follow every 32 slots. This avoids bank conflicts, both when consecutive lanes
-    /// access consecutive slots and when each lane accesses 16 consecutive slots.
+    /// Four words of padding follow every 32 slots. The padding avoids bank conflicts, both when consecutive
+    /// lanes access consecutive slots and when each lane accesses 16 consecutive slots.
     #[must_use]
     #[inline(always)]
     pub const fn word_of_slot(slot: u32) -> u32 {
@@ -31,7 +31,8 @@ impl NetworkPolicy {
     }
 
     /// Returns the bytes of shared memory that a warp needs: the 32-bit words that it sorts, followed by the
-    /// original keys of `key_bytes` bytes each.
+    /// original keys of `key_bytes` bytes each. A word packs an ordered key, or its high bits, with the
+    /// key's position in its row.
     #[must_use]
     #[inline(always)]
     pub const fn warp_bytes(key_bytes: u32) -> u32 {

@@ -30,8 +30,8 @@ impl PrefillMemory {
     pub const KEYS_PER_CHUNK: u32 = 32;
     /// Maximum number of keys that are sampled from a splitter which has too many keys to rank.
     pub const MAX_SAMPLED_KEYS: u32 = 32;
-    /// Number of items with which an item is compared in one step of the ranking. The last step may include
-    /// padding.
+    /// Number of the splitter's keys with which a key is compared in one step of the ranking. The last step
+    /// may read past the last key, so the array of ranked keys has this many extra entries.
     pub const ITEMS_PER_COMPARE_STEP: u32 = 4;
 
     /// Offset of the histogram, which has one `u32` per bucket.
@@ -40,25 +40,28 @@ impl PrefillMemory {
     pub const COLLECTED_COUNT_OFFSET: u32 = Self::HISTOGRAM_OFFSET + 4 * Self::BUCKETS;
     /// Offset of the `u32` that counts the threads which have seen a NaN.
     pub const NAN_COUNT_OFFSET: u32 = Self::COLLECTED_COUNT_OFFSET + 4;
-    /// Offset of the two `f32` coefficients that map a key to its code in the first pass.
+    /// Offset of the two `f32` coefficients (a scale and an offset) with which the first pass maps a key to
+    /// its bucket.
     pub const FLOAT_CODE_OFFSET: u32 = Self::NAN_COUNT_OFFSET + 4;
     /// Offset of the scratch memory for prefix sums: one `u32` for each of up to eight warps.
     pub const WARP_SUMS_OFFSET: u32 = Self::FLOAT_CODE_OFFSET + 8;
     /// Offset of the ordered keys that are sampled from a splitter which has too many keys to rank.
     pub const SAMPLE_OFFSET: u32 = Self::WARP_SUMS_OFFSET + 32;
-    /// Offset of the splitter's items while they are ranked. Each item has 64 bits.
+    /// Offset of the splitter's keys while they are ranked. Each key takes 64 bits, together with its
+    /// position.
     pub const RANKED_ITEMS_OFFSET: u32 = Self::SAMPLE_OFFSET + 4 * Self::MAX_SAMPLED_KEYS;
 
     /// Returns the maximum number of splitter keys that a block of `threads` threads ranks. Ranking takes
     /// quadratic time, so for more keys another pass over the row is faster. Larger blocks are given longer
-    /// rows, which makes that pass slower and the limit higher.
+    /// rows, for which another pass takes longer, so they rank more keys.
     #[must_use]
     #[inline(always)]
     pub const fn max_ranked_keys(threads: u32) -> u32 {
         if threads < 256 { 64 + threads } else { 256 }
     }
 
-    /// Returns the layout for rows of up to `max_len` keys, from which up to `items` items are selected.
+    /// Returns the layout for a block of `threads` threads that selects up to `items` items from a row of up
+    /// to `max_len` keys.
     #[must_use]
     pub const fn new(threads: u32, max_len: u32, items: u32) -> Self {
         // The first chunk starts at an aligned vector of up to eight keys, so up to seven unused positions

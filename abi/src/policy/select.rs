@@ -2,6 +2,7 @@
 //! the result with a single histogram pass.
 
 /// The byte offsets of the shared memory regions with which a block selects and sorts in one histogram pass.
+/// Such a pass can also sort items that are already selected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct SelectMemory {
     /// Offset of the scratch memory for scans and reductions.

@@ -7,7 +7,8 @@ use super::{BucketSortLayout, BucketSortPolicy};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(C)]
 pub struct ServingMemory {
-    /// Offset of the list of selected items.
+    /// Offset of the list of selected items. An item takes 4 bytes, or 8 with
+    /// [`ServingOutputOrder::SortedWithKeys`].
     pub list: u32,
     /// Offset of the [slots](crate::params::ServingPlan::slot_capacity), which hold the keys or the
     /// candidates. Their memory is later reused to sort the items.
@@ -67,8 +68,8 @@ impl ServingMemory {
         4 * threads
     }
 
-    /// Returns the bytes that a block of `threads` threads needs to sort `items` items by index: one count
-    /// per warp, one count per bucket, and two words per item.
+    /// Returns the bytes that a block of `threads` threads needs to sort `items` items by index: one `u32`
+    /// for each of up to 32 warps, one per bucket, and two per item.
     #[must_use]
     pub const fn ascending_bytes(threads: u32, items: u32) -> u32 {
         4 * (32 + Self::ascending_buckets(threads) + 2 * items.next_multiple_of(4))

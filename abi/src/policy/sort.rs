@@ -4,9 +4,10 @@
 use crate::arith;
 use crate::policy::{ClusterPolicy, ClusterSizing, GridPolicy};
 
-/// Maximum number of items per segment that the selection kernel sorts itself, without a workspace. A
-/// separate sort kernel handles more items. A [portable](ClusterSizing::Portable) launch has no shared memory
-/// to spare for sorting, so its limit is 1.
+/// Maximum number of items per segment that a gather or cluster radix kernel sorts itself. A separate sort
+/// kernel handles more items, through the workspace. This limit does not apply to the serving kernel or the
+/// baseline backend, which always sort their own items. A [portable](ClusterSizing::Portable) cluster launch
+/// has no shared memory to spare for sorting, so it uses the sort kernel even for two items.
 pub const MAX_FUSED_SORT_ITEMS: u64 = 2048;
 
 // The cluster radix and grid kernels must be able to sort any number of items up to the limit. The planner
@@ -16,7 +17,7 @@ const _: () = {
     assert!(GridPolicy::DEFAULT.sort_policy().capacity() as u64 >= MAX_FUSED_SORT_ITEMS);
 };
 
-/// Which kernel sorts the selected items.
+/// Which kernel sorts the items that a gather or cluster radix kernel has selected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum SortedBy {
     /// No kernel sorts, because the output is unsorted or a row has at most one item.
@@ -81,7 +82,7 @@ impl BucketSortPolicy {
 pub struct BucketSortLayout {
     /// Offset of the scratch memory for prefix sums: one `u32` per warp.
     pub scratch: u32,
-    /// Offset of the array that holds the start of each bucket.
+    /// Offset of the array that holds the start of each bucket, and one more entry for the end of the last.
     pub bucket_starts: u32,
     /// Offset of the items; a multiple of 16.
     pub items: u32,
@@ -96,7 +97,8 @@ impl BucketSortLayout {
     pub const WARP_MIN_MAX_OFFSET: u32 = 0;
 
     /// Returns the layout for up to `count` items, whose ordered keys have `ordered_key_bytes` bytes (4 or
-    /// 8). The size never decreases as `count` grows.
+    /// 8). The size never decreases as `count` grows, and stops growing at the policy's
+    /// [capacity](BucketSortPolicy::capacity).
     #[must_use]
     #[inline(always)]
     pub const fn new(policy: BucketSortPolicy, ordered_key_bytes: u32, count: u32) -> Self {
@@ -116,8 +118,9 @@ impl BucketSortLayout {
 /// The workspace of a call whose items are sorted by a separate kernel. Each segment has one row of the same
 /// size, regardless of its length.
 ///
-/// The selection kernel writes the indices of the segment's items to the start of the row, as `u32`. The grid
-/// sample sort then uses the row as a double buffer, and moves records between its two halves. A
+/// The selection kernel writes the indices of the segment's items to the start of the row, as `u32`. If one
+/// block sorts the segment, the row holds [nothing else](Self::for_indices). The grid sample sort instead
+/// uses the row as a [double buffer](Self::double_buffered), and moves records between its two halves. A
 /// *record* is an ordered key with its index, and takes 8 bytes, or 12 bytes for an 8-byte ordered key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct SortWorkspace {

@@ -18,8 +18,8 @@ pub struct InterpolationSortLayout {
     pub list_count: u32,
     /// Offset of the coarse histogram.
     pub coarse_histogram: u32,
-    /// Offset of the fine histogram. It is followed by one extra bucket per lane, in which discarded items
-    /// are counted.
+    /// Offset of the fine histogram. It is followed by one extra bucket per lane, which counts the items that
+    /// the sort discards because they cannot be among the `k` best.
     pub fine_histogram: u32,
     /// Offset of the array that holds the fine bucket of each listed item, as a `u16`.
     pub item_buckets: u32,
@@ -48,7 +48,7 @@ impl InterpolationSortLayout {
     pub const SMALL_KERNEL_ITEMS_PER_THREAD: u32 = 4;
 
     /// Returns the number of items that a thread holds in registers, for ordered keys of `ordered_key_bytes`
-    /// bytes (4 or 8).
+    /// bytes (4 or 8). The kernels `sort_grid_*_small` use [fewer](Self::SMALL_KERNEL_ITEMS_PER_THREAD).
     #[must_use]
     #[inline(always)]
     pub const fn items_per_thread(ordered_key_bytes: u32) -> u32 {

@@ -14,7 +14,8 @@ pub struct TransposeTile {
     pub height: u32,
     /// 2^31 / `height`, rounded up, so that the kernel can multiply instead of dividing by `height`.
     pub height_reciprocal: u32,
-    /// Distance between consecutive segments in shared memory, in words. Each key takes one word.
+    /// Distance between consecutive segments in shared memory, in keys. A key takes 4 bytes there, or 8 if it
+    /// has 64 bits.
     pub pitch: u32,
 }
 
@@ -57,7 +58,8 @@ impl TransposeTile {
     #[must_use]
     #[inline(always)]
     pub const fn segment_and_key(self, position: u32) -> (u32, u32) {
-        // This is `position / height`, computed as `position * height_reciprocal / 2^31`.
+        // This is `position / height`, computed as `position * height_reciprocal / 2^31`. Doubling `position`
+        // makes the result the high word of a 32-bit multiplication.
         let segment = (((position << 1) as u64 * self.height_reciprocal as u64) >> 32) as u32;
         (segment, position - segment * self.height)
     }

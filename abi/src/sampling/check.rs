@@ -25,7 +25,8 @@ pub struct SurvivalCheck {
     k: u32,
 }
 
-/// The sums that one pass over the row computes for a [`SurvivalCheck`].
+/// The sums that one pass over the row computes for a [`SurvivalCheck`]. Only the ratio of the two weights
+/// matters, so both may be scaled by the same factor.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ApproximateSums {
     /// The [approximate weight](SurvivalCheck::approximate_weight) of all tokens that
@@ -51,6 +52,8 @@ pub enum CheckOutcome {
 
 impl SurvivalCheck {
     /// Creates the check for a row of `length` tokens, of which top-k keeps `k`. The rule must not be greedy.
+    /// `is_top_p_over_vocabulary` says whether top-p is a fraction of the whole row's weight, before top-k
+    /// and min-p.
     ///
     /// Returns `None` if top-p is a fraction of the weight that top-k keeps, because only a search can find
     /// that weight. Also returns `None` if the best logit or the temperature is
@@ -152,11 +155,11 @@ impl SurvivalCheck {
     }
 
     /// Returns a threshold that replaces [`precedes_winner`](Self::precedes_winner) with a single comparison,
-    /// for a run of consecutive tokens that ends at `last_token`. A token of the run precedes the winner if
-    /// its logit is at least the threshold.
+    /// for a set of tokens whose largest index is `last_token`. A token of the set precedes the winner if its
+    /// logit is at least the threshold.
     ///
-    /// If the run has indices both below and above the winner's, the comparison misses the tokens that have
-    /// the winner's logit and a lower index. The caller must handle those ties separately.
+    /// Unless `last_token` is below the winner's index, the comparison misses any tokens that have the
+    /// winner's logit and a lower index. The caller must handle those ties separately.
     #[must_use]
     #[inline(always)]
     pub const fn min_logit_before_winner(last_token: u32, winner_key: u64) -> f32 {

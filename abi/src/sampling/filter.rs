@@ -26,6 +26,9 @@ impl FilterRule {
     pub const fn new(sampling: SamplingRule, k: i64, max_k: u32, keeps_ties: bool) -> Self {
         let k = sampling.candidate_count(k, max_k);
         if sampling.is_greedy() {
+            // `candidate_count` has limited `k` to 1, so top-k alone keeps just the best token. The plain
+            // softmax turns off the other filters, and replaces the temperature, which is not a valid
+            // divisor.
             Self { sampling: SamplingRule::plain_softmax(sampling.best_logit), k, keeps_ties: false }
         } else {
             Self { sampling, k, keeps_ties }
@@ -54,9 +57,10 @@ impl FilterRule {
 
     /// Finds the cutoff of an unsorted row, with one search by `finder` for top-k and one for top-p.
     ///
-    /// * `row_sums` is the count and weight of all tokens above −∞. The sums of only the best tokens also
-    ///   work, provided that they include more than `k` tokens.
+    /// * `row_sums` is the count of all tokens above −∞, and their weight after min-p. The caller may instead
+    ///   pass the sums of the row's `n` best tokens, for any `n` above `k`.
     /// * `vocabulary_weight` is the weight of the whole vocabulary, if top-p is a fraction of that weight.
+    ///   With `None`, top-p is a fraction of the weight that top-k and min-p keep.
     /// * `count_ties_after` takes a token's sort key, and counts the later tokens with the same logit. It
     ///   must return 0 for `None`.
     #[inline(always)]
@@ -82,7 +86,7 @@ impl FilterRule {
             cutoff = if self.keeps_ties { Self::cutoff_including_ties(kth_key) } else { kth_key };
         }
         let top_p_limit = self.sampling.top_p_limit(vocabulary_weight.unwrap_or(kept_weight));
-        // The search is needed only if the weight that top-k has kept exceeds the limit.
+        // The search for top-p is needed only if the weight that top-k has kept exceeds `top_p_limit`.
         finder
             .find_sort_key(CutoffLimit::from_fixed_weight(top_p_limit), kept_weight.exceeds(top_p_limit))
             .unwrap_or(cutoff)

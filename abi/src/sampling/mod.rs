@@ -1,4 +1,5 @@
-//! The arithmetic of sampling. The CPU engine and the kernels share it, so they produce the same tokens.
+//! The arithmetic of sampling. The CPU engine and the kernels share it, so they produce the same tokens. Many
+//! conditions use `&` and `|` instead of `&&` and `||`, so that they need no branches.
 //!
 //! | question | type |
 //! | --- | --- |
@@ -12,7 +13,7 @@
 //! | term | meaning |
 //! | --- | --- |
 //! | token | the index of a logit in its row |
-//! | best token | the token with the largest logit |
+//! | best token | the token with the largest logit, or the first of several such tokens |
 //! | greedy | always sampling the best token, as with a temperature of 0 |
 //! | [weight](SamplingRule::weight) | a token's probability, relative to that of the most likely token |
 //! | [exponent](SamplingRule::exponent) | the natural logarithm of a weight |

@@ -27,8 +27,8 @@ pub struct ExponentialRace {
 }
 
 impl ExponentialRace {
-    /// A [race entry](SamplingRule::race_entry) that loses to every token's entry. Its low 32 bits are the
-    /// token −1.
+    /// A [race entry](SamplingRule::race_entry) that loses to every token's entry. Its low 32 bits, which
+    /// hold an entry's token, read as −1.
     pub const NO_ENTRY: u64 = u64::MAX;
     /// The largest result of [`uniform_bits`].
     const MAX_UNIFORM_BITS: i32 = i32::MAX;
@@ -89,6 +89,7 @@ impl ExponentialRace {
     #[must_use]
     #[inline(always)]
     pub const fn pack_entry(score: f32, token: u32) -> u64 {
+        // A score is never negative, so inverting its bits gives a higher score a smaller entry.
         (!score.to_bits() as u64) << 32 | token as u64
     }
 }
@@ -134,6 +135,7 @@ impl SamplingRule {
         }
     }
 
+    /// Returns the smallest exponent that both passes min-p and is large enough to win a race.
     #[inline(always)]
     const fn min_winning_exponent(self) -> f32 {
         max_ignoring_nan(Self::MIN_WINNING_EXPONENT, self.min_exponent)
@@ -206,8 +208,8 @@ impl ScoreBounds {
         if self.logit_origin == 0.0 { Some(Self { logit_origin: 0.0, ..self }) } else { None }
     }
 
-    /// Returns an upper bound on a token's score. It replaces the variate −ln(1 − u) by the uniform number u,
-    /// which is never larger.
+    /// Returns an upper bound on the scaled logarithm of a token's score. It replaces the variate −ln(1 − u)
+    /// by the uniform number u, which is never larger.
     #[must_use]
     #[inline(always)]
     pub const fn upper_bound(self, logit: f32, token: u32) -> f32 {
@@ -215,8 +217,9 @@ impl ScoreBounds {
             - Self::approximate_log2(uniform_bits(token, self.key) as f32)
     }
 
-    /// Returns a lower bound, never NaN, on the score of a token that [may win](SamplingRule::may_win). It
-    /// replaces the variate −ln(1 − u) by u / (1 − u), which is never smaller.
+    /// Returns a lower bound, never NaN, on the scaled logarithm of the score of a token that [may
+    /// win](SamplingRule::may_win). It replaces the variate −ln(1 − u) by u / (1 − u), which is never
+    /// smaller.
     #[must_use]
     #[inline(always)]
     pub const fn lower_bound(self, logit: f32, token: u32) -> f32 {
@@ -227,6 +230,7 @@ impl ScoreBounds {
         /// Covers the rounding errors of the bounds themselves, which grow with the logit.
         const RELATIVE_SLACK: f32 = 1.0 / (1 << 19) as f32;
         let uniform = uniform_bits(token, self.key);
+        // The scaled logarithm of 1 − u. The constant that `approximate_log2` adds cancels in the difference.
         let log2_complement = Self::approximate_log2((ExponentialRace::MAX_UNIFORM_BITS - uniform) as f32)
             - Self::approximate_log2((1u32 << 31) as f32);
         let bound = (logit - self.logit_origin) * self.logit_scale

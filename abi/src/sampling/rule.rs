@@ -56,8 +56,8 @@ impl SamplingRule {
         if (k as u64).wrapping_sub(1) >= max_k as u64 { max_k } else { k as u32 }
     }
 
-    /// Returns how many of the row's best tokens can be sampled. This is 0 if no logit is above −∞, at most 1
-    /// for a greedy row, and otherwise the [effective `k`](Self::effective_top_k).
+    /// Returns how many of the row's best tokens top-k keeps, given the caller's `k`. This is 0 if no logit
+    /// is above −∞, at most 1 for a greedy row, and otherwise the [effective `k`](Self::effective_top_k).
     #[must_use]
     #[inline(always)]
     pub const fn candidate_count(self, k: i64, max_k: u32) -> u32 {
@@ -187,9 +187,10 @@ impl SamplingRule {
     /// Returns the [sort key](Self::sort_key) of the last token that both filters keep, and the total weight
     /// of the survivors. The sort key is `u64::MAX` if neither filter removes a token.
     ///
-    /// * `row_sums` is the count and weight of all tokens above −∞. It may leave out all tokens whose
-    ///   [fixed-point weight](Self::fixed_weight_after_min_p) is 0.
+    /// * `row_sums` is the count of all tokens above −∞, and their [weight after
+    ///   min-p](Self::fixed_weight_after_min_p). It may leave out all tokens for which that weight is 0.
     /// * `vocabulary_weight` is the weight of the whole vocabulary, if top-p is a fraction of that weight.
+    ///   With `None`, top-p is a fraction of the weight that top-k and min-p keep.
     #[inline(always)]
     pub fn find_cutoff_and_weight(
         self,
@@ -211,7 +212,7 @@ impl SamplingRule {
         let (cutoff, kept_weight) =
             top_k_result.map_or((u64::MAX, row_sums.fixed_weight), include_cutoff_token);
         let top_p_limit = self.top_p_limit(vocabulary_weight.unwrap_or(kept_weight));
-        // The search is needed only if the weight that top-k has kept exceeds the limit.
+        // The search for top-p is needed only if the weight that top-k has kept exceeds `top_p_limit`.
         finder
             .find(CutoffLimit::from_fixed_weight(top_p_limit), kept_weight.exceeds(top_p_limit))
             .map_or((cutoff, kept_weight), include_cutoff_token)
@@ -277,7 +278,8 @@ const fn min_exponent_for_min_p(min_p: f32) -> f32 {
 #[inline(always)]
 const fn to_fixed_point(value: f32) -> u64 {
     let bits = value.to_bits();
-    // Put the mantissa, with its implicit leading 1, in the top bits, and shift it down by the exponent.
+    // Put the mantissa, with its implicit leading 1, in the top bits, and shift it down by the exponent. The
+    // float 1 has the biased exponent 127, and needs no shift.
     (((bits << 8 | 1 << 31) as u64) << 32).unbounded_shr(127u32.wrapping_sub(bits >> 23))
 }
 
@@ -421,7 +423,8 @@ impl<F: FnMut(CutoffLimit) -> (u64, WideSum)> CutoffFinder for F {
 pub struct TokenSums {
     /// The number of tokens in the set.
     pub token_count: u32,
-    /// The sum of the tokens' [fixed-point weights](SamplingRule::fixed_weight).
+    /// The sum of the tokens' [fixed-point weights](SamplingRule::fixed_weight_after_min_p), in which a token
+    /// that min-p removes has the weight 0.
     pub fixed_weight: WideSum,
 }
 
@@ -449,12 +452,18 @@ impl TokenSums {
     }
 
     /// Returns how many tokens of fixed-point weight `tie_weight` can be added to these sums without
-    /// exceeding `limit`. The result is correct only if the true number is less than `bound`. The computation
-    /// amounts to a 96-bit division, which finds one bit of the result per iteration.
+    /// exceeding `limit`. The result is correct only if the true number is less than `available_ties`. The
+    /// computation amounts to a 96-bit division, which finds one bit of the result per iteration.
     #[must_use]
     #[inline(always)]
-    pub const fn max_ties_within_limit(self, limit: CutoffLimit, tie_weight: u64, bound: u32) -> u32 {
-        let (mut count, mut bit) = (0, 1 << (bound | 1).ilog2());
+    pub const fn max_ties_within_limit(
+        self,
+        limit: CutoffLimit,
+        tie_weight: u64,
+        available_ties: u32,
+    ) -> u32 {
+        // `| 1` keeps `ilog2` from panicking on 0.
+        let (mut count, mut bit) = (0, 1 << (available_ties | 1).ilog2());
         while bit != 0 {
             count |= if self.plus(Self::for_ties(count | bit, tie_weight)).exceeds(limit) { 0 } else { bit };
             bit /= 2;

@@ -1,8 +1,8 @@
 //! The log-softmax of a row: its sum of exponentials, and the log-probabilities that follow from that sum.
 //!
-//! A logit's *term* is e^((logit − best logit) / temperature). Each term is rounded to a multiple of 2^−45 on
-//! its own, and the terms are added as integers. So the sum does not depend on how a row is divided among
-//! threads, blocks or vector lanes.
+//! A logit's *term* is its weight, e^((logit − best logit) / temperature). Each term is rounded to a multiple
+//! of 2^−45 on its own, and the terms are added as integers. So the sum does not depend on how a row is
+//! divided among threads, blocks or vector lanes.
 //!
 //! A NaN among the logits usually means that the model has diverged, so it makes all results of its row NaN.
 //! Callers must therefore pass −∞, and not NaN, for the tokens that they exclude.
@@ -131,6 +131,7 @@ impl<F: Fn(f32, f32, f32) -> f32 + Copy> Softmax<F> {
         let remove_bias =
             |bit_sum: u32, bias: f32| bit_sum.wrapping_sub(bias.to_bits().wrapping_mul(logits.len() as u32));
         let fine = remove_bias(fine_sum, FINE_ROUNDING_BIAS).cast_signed();
+        // The shift converts the coarse sum from units of 2^−23 to units of 2^−45.
         WideSum::from_u64((u64::from(remove_bias(coarse_sum, 1.0)) << 22).wrapping_add_signed(fine.into()))
     }
 
@@ -167,6 +168,7 @@ impl<F: Fn(f32, f32, f32) -> f32 + Copy> LogSoftmax<F> {
         let precise = self.scale_and_add(two_sum(logit, -self.rule.best_logit), [-high, -low]);
         // An infinite operand makes the arithmetic on pairs return NaN, so fall back to plain floats.
         let result = if precise.is_nan() { self.rule.exponent(logit) - high } else { precise };
+        // A logit of −∞ has the probability 0, and so does a logit for which the fallback gives NaN too.
         let result = if is_above_neg_infinity(logit) & !result.is_nan() { result } else { f32::NEG_INFINITY };
         if self.has_nan { f32::NAN } else { result }
     }
@@ -183,6 +185,8 @@ impl<F: Fn(f32, f32, f32) -> f32 + Copy> LogSoftmax<F> {
         } else if !best_logit.is_finite() {
             best_logit
         } else if precise.is_nan() {
+            // The arithmetic on pairs has met an infinity, so use plain floats. The test for 0 avoids 0 / 0
+            // at a temperature of 0.
             (if best_logit == 0.0 { 0.0 } else { best_logit / temperature }) + self.log_sum[0]
         } else {
             precise

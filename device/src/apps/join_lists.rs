@@ -10,6 +10,8 @@
 //! single span, and a long row has several spans with one block each. Most lists are full, so the first
 //! launch writes each span as if there were no empty slots before it, and counts the span's items. In a
 //! second launch, only the blocks for which that assumption was wrong copy their spans again.
+//!
+//! A separate kernel, [`write_id_mask`], leaves the empty slots in place and masks them out instead.
 
 use super::scatter_and_pack::thread_row_assignment;
 use crate::arch::global::Global;
@@ -79,6 +81,7 @@ unsafe fn copy_spans<K: Scalar, const SLOTS: usize>(params: &JoinParams) {
             .sum();
         // The clamp keeps all accesses within the row, even if the workspace holds garbage.
         next_output_slot = block_reduce_add::<THREADS>(scratch, thread_sum).min(span_start);
+        // Without empty slots before this span, the first launch has already put it in the right place.
         if next_output_slot == span_start {
             return;
         }
@@ -196,8 +199,10 @@ unsafe fn load_items<K: Scalar, const SLOTS: usize>(
     LoadedItems { keys, ids: from_fn(|i| if slots[i] < prior_len { prior_ids[i] } else { list_ids[i] }) }
 }
 
-/// Loads the ids at `elements` of the lists' id buffer, and translates them by the lookup table or by the
-/// offset of their list. `lists` gives the list of each element. An empty slot yields [`JoinParams::NO_ID`].
+/// Loads the ids at `elements` of the lists' id buffer, and translates them. If the call has a lookup table,
+/// a loaded id is a column in the query's row of that table. Otherwise the offset of the id's list is added,
+/// and `lists` gives the list of each element. An empty slot, or a column outside the table, yields
+/// [`JoinParams::NO_ID`].
 ///
 /// # Safety
 ///
@@ -253,6 +258,7 @@ unsafe fn load_integers<const SLOTS: usize>(
     ) -> [i64; SLOTS] {
         let unused_bits = 64 - 8 * T::BYTES;
         let bits = elements.map(|element| Global::<T>::new(address, u64::MAX).load(element).widen() as i64);
+        // The two shifts extend the sign.
         bits.map(|bits| if is_signed { bits << unused_bits >> unused_bits } else { bits })
     }
     match integer_type.bytes() {

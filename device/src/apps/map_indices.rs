@@ -1,5 +1,5 @@
-//! Rewrites the indices that another kernel has written, by adding an offset and translating them through a
-//! page table. The host launches this kernel after a selection kernel that cannot apply these two options
+//! Rewrites the indices that another kernel has written, by adding an offset, translating them through a page
+//! table, or both. The host launches this kernel after a selection kernel that cannot apply these two options
 //! itself.
 
 use crate::arch::global::Global;

@@ -15,7 +15,8 @@ const LOADS_PER_BATCH: usize = 16;
 /// # Safety
 ///
 /// The kernel must be launched with blocks of [`PackMaskParams::THREADS`] threads, and with at least one
-/// thread per word of the mask. `params` must describe live device memory.
+/// thread per word of the mask. `params` must describe live device memory, with at least one row and at least
+/// one boolean per row.
 #[inline(always)]
 pub unsafe fn run(params: &PackMaskParams) {
     let global_thread =
@@ -24,8 +25,8 @@ pub unsafe fn run(params: &PackMaskParams) {
     if global_thread >= rows * words_per_row {
         return;
     }
-    // To coalesce the loads, adjacent threads take adjacent words of one row if the rows are contiguous, and
-    // the same word of adjacent rows otherwise.
+    // To coalesce the loads, adjacent threads take adjacent words of one row if a row's booleans are
+    // contiguous, and the same word of adjacent rows otherwise.
     let is_contiguous = params.stride == 1;
     let (row, word) = if is_contiguous {
         (global_thread / words_per_row, global_thread % words_per_row)

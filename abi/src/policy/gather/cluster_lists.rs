@@ -9,9 +9,9 @@ use crate::policy::SampledClusterPolicy;
 pub struct ClusterLists {
     /// Offset of the lists' headers; a multiple of 16. A header holds its list's length and bound.
     pub headers: u32,
-    /// Offset of the candidates; a multiple of 16.
+    /// Offset of the candidates, which take 8 bytes each; a multiple of 16.
     pub candidates: u32,
-    /// Offset of the candidates' indices, which is used only for 8-byte ordered keys.
+    /// Offset of the indices of candidates with 8-byte ordered keys. A 4-byte key is packed with its index.
     pub indices: u32,
     /// Total size of a block's shared memory, in bytes.
     pub bytes: u32,

@@ -6,12 +6,12 @@ use crate::arith;
 use crate::policy::tunables::GRID_THREADS;
 use crate::policy::{BucketSortLayout, BucketSortPolicy, SelectMemory};
 
-/// The values that the grid kernels are compiled with.
+/// The values that the grid versions of gather and of the sort are compiled with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct GridPolicy {
     /// Threads per block: a power of two from 32 to 1,024.
     pub threads: u32,
-    /// Number of histogram buckets: a power of two, which may be smaller than the number of threads.
+    /// Number of histogram buckets: a power of two. There may be fewer buckets than threads.
     pub buckets: u32,
 }
 
@@ -32,8 +32,8 @@ impl GridPolicy {
         if key_bytes < 4 { key_bytes } else { 4 }
     }
 
-    /// Returns the capacity needed for the candidates that pass a block's sampled bound, when the `k` best of
-    /// `len` keys of `key_bytes` bytes are selected.
+    /// Returns the capacity needed for the candidates of a whole segment, when the `k` best of its `len` keys
+    /// of `key_bytes` bytes are selected, and the bound is estimated from one block's sample.
     ///
     /// For keys in random order, the candidates exceed this capacity in about one in a million segments. The
     /// capacity is at least 4,096, as a margin for other orders.
@@ -71,7 +71,7 @@ pub struct GridMemory {
     pub histogram: u32,
     /// Offset of the candidate buffer; a multiple of 16.
     pub candidates: u32,
-    /// Offset of the candidates' indices, which is used only for 8-byte ordered keys.
+    /// Offset of the indices of candidates with 8-byte ordered keys. A 4-byte key is packed with its index.
     pub indices: u32,
     /// Offset of the region that holds either the list of selected items or the memory for sorting them; a
     /// multiple of 16.
@@ -115,7 +115,7 @@ impl GridMemory {
         Self { scratch, histogram, candidates, indices, list_or_sort, bytes }
     }
 
-    /// Returns the regions that the block uses to select from its candidates in one pass.
+    /// Returns the regions that the block uses to select from its candidates in one histogram pass.
     #[must_use]
     #[inline(always)]
     pub const fn select_memory(&self) -> SelectMemory {
@@ -129,7 +129,7 @@ impl GridMemory {
 /// The workspace starts with one *exchange region* per group, which must be zero when the kernel starts. An
 /// exchange region holds the state of the *roll call*, in which the blocks find out how many of them are
 /// running. It also holds the barrier's arrival counter, and three *areas*, each with a few counters and a
-/// histogram. The group moves on to the next area at every barrier.
+/// histogram. The group moves on to the next area at each of its barriers.
 ///
 /// After the exchange regions, each group has two candidate buffers, and switches between them at every
 /// barrier.

@@ -31,7 +31,8 @@ const WORDS_PER_BATCH: usize = 4;
 ///
 /// * The kernel must be launched with [`CollectParams::blocks_per_segment`] blocks of `THREADS` threads per
 ///   segment, and with the dynamic shared memory of [`CollectMemory`]. `THREADS` must be a multiple of 32.
-/// * `params` must describe live device memory.
+/// * `params` must describe live device memory. A counting launch must have
+///   [`counts`](CollectParams::counts).
 /// * If a launch that copies keys has [`counts`](CollectParams::counts), a counting launch with the same
 ///   number of blocks must have written them.
 #[inline(always)]
@@ -55,7 +56,8 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &CollectParams) {
     let warp_sums = unsafe {
         Shared::carve(const { CollectMemory::new(THREADS) }.warp_sums, const { warps_per_block(THREADS) })
     };
-    // SAFETY: `counts` is accessed only if its address is not 0, and it then has one entry per block.
+    // SAFETY: a counting launch always has `counts`, and other launches access it only if its address is not
+    // 0. It has one entry per block.
     let counts = unsafe { Global::<u32>::new(params.counts, u64::MAX) };
     if params.is_count_only != 0 {
         let thread_count =
@@ -71,7 +73,8 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &CollectParams) {
     // Count the eligible keys before this block's part. The reduction below adds up the threads' counts.
     let mut keys_before = 0;
     if !mask.call_mask.is_present && params.call.options.rewrite.skipped_key == 0 {
-        // Only the keys that are forced into the output are ineligible, so nothing has to be loaded.
+        // Only the keys that are forced into the output are ineligible, so nothing has to be loaded. One
+        // thread computes the whole count.
         if thread::index() == 0 {
             keys_before = (first_tile * const { CollectMemory::keys_per_tile(THREADS) })
                 .min(mask.unforced_end)
@@ -96,7 +99,7 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &CollectParams) {
 
 /// Copies the eligible keys of tile `tile` of a segment, and returns their number. `keys_before` is the
 /// number of eligible keys in all earlier tiles. The last tile also records the range of the segment's
-/// collected keys, and how many of them are to be selected.
+/// collected keys, and the `k` for the selection from them, which is the segment's `k` minus its forced keys.
 ///
 /// # Safety
 ///

@@ -51,7 +51,7 @@ unsafe fn open_segment<'p, K: Key>(
 const ITEMS_PER_BATCH: usize = 4;
 
 /// Writes the k-th key of each segment, which is the worst of its selected items, and clears the counts that
-/// [`count_better_and_ties`] adds to.
+/// [`count_better_and_ties`] adds to. It writes nothing for a segment without selected items.
 ///
 /// With several blocks per segment, each block only records the position of its own worst item. A second
 /// launch then finds the k-th key among those items.
@@ -66,8 +66,8 @@ pub unsafe fn find_kth_key<K: Key, const THREADS: u32>(params: &KthParams) {
     let find_blocks = params.find_blocks_per_segment.max(1);
     let segment_index = u64::from(thread::block_index() / find_blocks);
     let (segment, selected, load_ordered) = open_segment::<K>(params, segment_index);
-    // A second launch reads one position per block of the first launch, which may be fewer than the number of
-    // selected items. The pitch is then the number of positions.
+    // In the second of two launches, a row has only one position per block of the first launch, and
+    // `selected_pitch` is the number of those blocks. The row may then be shorter than `positions`.
     let item_count = (selected.positions.len() as u32).min(params.selected_pitch as u32);
     if item_count == 0 {
         return;
@@ -108,6 +108,7 @@ pub unsafe fn find_kth_key<K: Key, const THREADS: u32>(params: &KthParams) {
     };
     // Tied keys can differ, as −0.0 and +0.0 do. To be deterministic, take the tie at the lowest position.
     let position = if worst == kth { position } else { u32::MAX };
+    // This time only the minimum is needed.
     let (position, _) = block_extremes::<u32, THREADS>(scratch, position, 0);
     // In the first of two launches, each block only records the position of its worst item.
     if params.block_worst_positions != 0 {

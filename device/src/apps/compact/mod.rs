@@ -1,8 +1,9 @@
 //! *Compaction* applies the options that a selection kernel does not support itself.
 //!
 //! A first launch copies the *eligible* keys, which are those that may be selected, to the workspace
-//! ([`collect`]), or copies columns to rows there ([`transpose`]). An ordinary call then selects from these
-//! *collected* keys. Further launches find the k-th key ([`kth`]) and write the output ([`write_items`]).
+//! ([`collect`]), or copies columns to rows there ([`transpose`]). An inner call without options then selects
+//! from these *collected* keys. Further launches find the k-th key ([`kth`]) and write the output
+//! ([`write_items`]).
 //!
 //! The options that make a key ineligible are:
 //!

@@ -39,7 +39,7 @@ impl SelectedPositions {
     ) -> Self {
         let segments = u64::from(segment.num_segments());
         // `spans` holds the starts of all segments' collected keys, followed by their ends. Its address is 0
-        // if no key was dropped.
+        // if the call drops no keys, so that each segment keeps its length.
         let (collected_start, collected_end) = if collected.spans == 0 {
             let start = segment_index.wrapping_mul(collected.pitch);
             (start, start.wrapping_add(segment.len().into()))

@@ -2,9 +2,9 @@
 //! that [writes](super::write_items) their items. Transposing the columns and selecting from the copy would
 //! take two more launches.
 //!
-//! A block fully sorts its columns, side by side in shared memory. A *slot* of that memory holds one item.
-//! Each column has two slots for each of its threads, so a step of the bitonic sort is one compare-and-swap
-//! for each thread.
+//! A block fully sorts its columns, side by side in shared memory. A *slot* of that memory holds one key and
+//! its index. Each column has two slots for each of its threads, so a step of the bitonic sort is one
+//! compare-and-swap for each thread.
 
 use crate::arch::thread::{self, WARP_SIZE};
 use crate::arch::{block, opaque, warp};
@@ -43,7 +43,8 @@ impl<W: OrderedKey> ShortColumn<W> {
         Self { items, first_slot: column_in_block * slot_count, slot_count }
     }
 
-    /// Returns the index of the item at `offset` in the output row. [`select`](Self::select) must have run.
+    /// Returns the index within the column of the item that belongs at `offset` in the output row.
+    /// [`select`](Self::select) must have run.
     #[inline(always)]
     pub(super) fn selected_index(self, offset: u32) -> u32 {
         self.items.index(self.first_slot + offset)
@@ -82,6 +83,8 @@ impl<W: OrderedKey> ShortColumn<W> {
         self.sort_columns();
 
         let by_index = params.flags.contains(Flags::BY_INDEX);
+        // Unless the preference is reversed, each tie-breaker is the key's index, so output by key is
+        // finished.
         if !by_index && !preference.is_reversed() {
             return;
         }
@@ -127,11 +130,13 @@ impl<W: OrderedKey> ShortColumn<W> {
         let mut run_len = 1;
         while run_len < self.slot_count {
             sync_for_step(run_len);
+            // The first step of a merge compares each slot with its mirror image in the next run.
             exchange(run_len, 2 * run_len - 1);
             // The constant trip count lets the compiler unroll the loop, so no step waits for its addresses.
             for half_log2 in (0..const { WriteItemsParams::THREADS.ilog2() }).rev() {
                 let half = 1 << half_log2;
                 if half < run_len {
+                    // The barrier must cover the previous step, whose ranges were twice as long.
                     sync_for_step(2 * half);
                     exchange(half, half);
                 }

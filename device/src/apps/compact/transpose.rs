@@ -1,4 +1,5 @@
-//! Copies interleaved segments, such as the columns of a matrix, to rows in the workspace.
+//! Copies interleaved segments, such as the columns of a matrix, to rows in the workspace. If the call
+//! selects by magnitude, the copy holds the keys' magnitudes.
 //!
 //! A block moves one [tile](TransposeTile) through shared memory. Adjacent threads load keys of adjacent
 //! segments, and store adjacent keys of one segment, so both loads and stores use whole 32-byte memory
@@ -33,7 +34,7 @@ struct TileExtent {
 #[inline(always)]
 pub unsafe fn run<K: Key>(params: &TransposeParams) {
     let (tile, extent) = (params.tile, block_tile_extent(params));
-    // The tile holds raw keys. The type of an ordered key only serves to widen narrow keys to a whole word.
+    // The tile does not hold ordered keys. Their type only serves to widen narrow keys to a whole word.
     let shared_tile = Shared::<K::Ordered>::carve(0, tile.width() * tile.pitch);
     load_tile::<K>(params, extent, shared_tile);
     block::sync();
@@ -64,6 +65,7 @@ fn block_tile_extent(params: &TransposeParams) -> TileExtent {
 #[inline(always)]
 unsafe fn load_tile<K: Key>(params: &TransposeParams, extent: TileExtent, shared_tile: Shared<K::Ordered>) {
     let tile = params.tile;
+    // `segment` counts from the tile's first segment.
     let segment = thread::index() & (tile.width() - 1);
     let (thread_first_key, key_step) =
         (thread::index().wrapping_shr(tile.width_log2), THREADS.wrapping_shr(tile.width_log2));

@@ -21,8 +21,8 @@ use cluster_topk_abi::params::WriteItemsParams;
 ///   2^[`interleaved_segments_log2`](WriteItemsParams::interleaved_segments_log2).
 /// * `params` must describe live device memory.
 /// * If [`sorts_in_block`](WriteItemsParams::sorts_in_block) is set, the launch must provide
-///   [`WriteItemsParams::SORT_SHARED_BYTES`] of dynamic shared memory. Otherwise, the compaction and the
-///   selection must have run.
+///   [`WriteItemsParams::SORT_SHARED_BYTES`] of dynamic shared memory, and `THREADS` must be
+///   [`WriteItemsParams::THREADS`]. Otherwise, the compaction and the selection must have run.
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32>(params: &WriteItemsParams) {
     let call = &params.call;
@@ -42,6 +42,7 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &WriteItemsParams) {
             return;
         }
     }
+    // If the block has sorted the column, no positions were written, and `selected` gives only their number.
     let selected = SelectedPositions::for_segment(
         &segment,
         segment_index,

@@ -6,8 +6,8 @@
 //! 2. *Select groups.* Each group of experts is rated by its best one or two keys, and only the best groups
 //!    remain.
 //! 3. *Rank.* The k best experts of the remaining groups are selected and sorted.
-//! 4. *Write.* The weight of a selected expert is its score without the bias, scaled if the call asks for
-//!    that.
+//! 4. *Write.* The weight of a selected expert is its score without the bias, normalised or scaled if the
+//!    call asks for that.
 //!
 //! Some routers *select by logits*: they rank the experts by their raw logits, and compute scores only for
 //! the selected experts, in step 4.

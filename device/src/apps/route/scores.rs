@@ -24,11 +24,12 @@ pub(super) struct LaneExpertRange {
 
 /// Returns the scores for this lane's `logits`, and whether the scoring is a softmax with a logit of +∞.
 ///
-/// Only the first `count` logits belong to the lane's experts. The remaining ones must be copies of valid
-/// logits, so that they do not change the warp's maximum.
+/// Only the first [`count`](LaneExpertRange::count) logits belong to the lane's experts. The remaining ones
+/// must be copies of valid logits, so that they do not change the warp's maximum.
 ///
-/// If all logits are very negative, their scores could underflow. If `may_shift` returns true, such logits
-/// are first [shifted upwards](RouterConfig::shifted_logit), which multiplies all scores by a common factor.
+/// If all logits are very negative, their sigmoid or softplus scores could underflow. If `may_shift` returns
+/// true, such logits are first [shifted upwards](RouterConfig::shifted_logit), which multiplies all scores by
+/// a common factor.
 ///
 /// # Safety
 ///
@@ -107,7 +108,7 @@ pub(super) unsafe fn softmax_divisor(lane_sum: f32) -> f32 {
 
 /// Applies `function` to each of `values`.
 ///
-/// With more than 32 items per lane, which few routers need, the values pass through `scratch` in a loop.
+/// With more than 32 values per lane, which few routers need, the values pass through `scratch` in a loop.
 /// Unrolling that loop would double the kernel's compile time, so [`opaque`] hides its trip count.
 ///
 /// # Safety

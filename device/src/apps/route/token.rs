@@ -44,8 +44,9 @@ impl<'p> RouterToken<'p> {
         self.params.padding_flags != 0 || self.params.unpadded_tokens.form != ScalarForm::Immediate
     }
 
-    /// Returns whether this token only pads the batch. Threads may get different results if the inputs change
-    /// while they are read, so callers must take a vote before they branch around a barrier.
+    /// Returns whether this token only pads the batch. Threads may get different results if another kernel
+    /// changes the flags or the token count while they are read, so callers must take a vote before they
+    /// branch around a barrier.
     #[inline(always)]
     pub(super) fn is_padding(self) -> bool {
         let Self { params, index } = self;
@@ -122,7 +123,7 @@ impl<'p> RouterToken<'p> {
     ) -> f32 {
         let (config, k, lane) = (self.params.config, self.params.shape.k, thread::lane());
         let ScoredExpert { expert, mut score } = selected;
-        // For most tokens, this one vote shows that no score has to be computed.
+        // Unless the router selects by logits, this one vote usually shows that no score has to be computed.
         if warp::all(FULL_MASK, config.selects_by_logits || score < RouterConfig::TINY_SCORE) {
             let must_recompute =
                 !config.selects_by_logits && config.recomputes_tiny_scores(has_infinite_logit);

@@ -1,10 +1,10 @@
 //! Rejection sampling: picks a token before top-k and top-p are applied, and then [checks](SurvivalCheck)
 //! that the token survives them.
 //!
-//! A top-p of 0.95 rejects the winner of the race in one row out of 20, and the slowest row determines the
-//! time of a batch. Each pass therefore also checks a *backup logit*: the logit of the token that would
-//! probably win the next race. If all tokens down to that logit survive, the next winner usually needs no
-//! further pass.
+//! A top-p of 0.95 rejects the *winner* (the token with the highest Gumbel-max score in a *race*) in one row
+//! out of 20, and the slowest row determines the time of a batch. The pass over the row that checks the
+//! winner therefore also checks a *backup logit*: the logit of the token that would probably win the next
+//! race. If all tokens down to that logit survive, the next winner usually needs no further pass.
 
 use super::race::{BestContender, WholeRowRace};
 use super::reduction::{AlternatingReductionSlots, GroupReductionSlot};
@@ -71,7 +71,7 @@ pub(super) unsafe fn sample_and_verify<K: Scalar>(
             [CheckOutcome::Survives, _] => return Some(winner),
             [CheckOutcome::Inconclusive, _] => return None,
             [CheckOutcome::Removed, backup_outcome] => {
-                // Race again, among the tokens that are more likely than the rejected winner.
+                // Race again, among the tokens that come before the rejected winner in sort order.
                 cutoff = winner.sort_key().wrapping_sub(1);
                 min_verified_logit =
                     if backup_outcome == CheckOutcome::Survives { backup_logit } else { f32::NAN };
@@ -99,6 +99,8 @@ unsafe fn check_winner_and_backup<K: Scalar>(
     // In each array, element 0 sums the tokens that come before the winner, and element 1 those that come
     // before the backup.
     let (mut total_weight, mut weight_before, mut tokens_before) = (0.0, [0.0; 2], [0u32; 2]);
+    // A thread whose logits are all below the winner's can add only to the total weight. If that is not
+    // needed either, the thread visits no tiles.
     let may_precede_winner = thread_best_logit >= winner.logit;
     let must_count = may_precede_winner & check.has_top_k(logits.length());
     logits.visit_tiles_prefetched(
@@ -117,7 +119,7 @@ unsafe fn check_winner_and_backup<K: Scalar>(
             }
             // Look at the tokens one by one if top-k needs their count, or if this tile has tokens on both
             // sides of the winner. In the second case, the comparison with `min_logits[0]` has missed the
-            // tokens that tie with the winner and have a lower column.
+            // tokens that tie with the winner and have a lower index.
             if must_count | (first_token < winner.token) & (winner.token <= last_token) {
                 for_each_flagged(
                     tile,
@@ -151,8 +153,8 @@ unsafe fn check_winner_and_backup<K: Scalar>(
     let [total_weight, before_winner, before_backup] = [total_weight, weight_before[0], weight_before[1]]
         .map(|sum| (sum * (1 << FRACTION_BITS) as f32) as u64);
     // The two counts share one 64-bit sum, in which the winner's count starts at bit `FRACTION_BITS`. Each
-    // thread clamps its counts to `THREADS`, so that the low count cannot overflow into the high one. A
-    // clamped count still exceeds `k`, which is all that the check needs to know.
+    // thread clamps its counts to `THREADS`, so that the low count cannot overflow into the high one. If the
+    // row has a top-k, a clamped count still exceeds `k`, which is all that the check needs to know.
     let packed_counts =
         u64::from(tokens_before[0].min(THREADS)) << FRACTION_BITS | u64::from(tokens_before[1].min(THREADS));
     let [total_weight, before_winner, before_backup, packed_counts] =

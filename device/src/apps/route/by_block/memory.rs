@@ -43,6 +43,7 @@ impl RouterBlockMemory {
         const LIST_KEYS_OFFSET: u32 = GROUP_KEYS_OFFSET + 4 * MAX_WARPS;
         const LIST_EXPERTS_OFFSET: u32 = LIST_KEYS_OFFSET + 4 * TOTAL_LIST_SLOTS;
         const RANKED_EXPERTS_OFFSET: u32 = LIST_EXPERTS_OFFSET + 8 * TOTAL_LIST_SLOTS;
+        // `MAX_WARPS` must be a multiple of 4 because the ranking loads `group_keys` in vectors of four.
         const {
             assert!(
                 RANKED_EXPERTS_OFFSET + 8 * RouterBlockPolicy::MAX_K == RouterBlockPolicy::SHARED_BYTES

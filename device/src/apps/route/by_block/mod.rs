@@ -7,8 +7,8 @@
 //!
 //! 1. Each thread counts the better experts in its warp. The best experts of each warp go to the warp's
 //!    *list*, in sorted order.
-//! 2. For each listed expert, a thread adds the number of better experts in the lists of the other selected
-//!    groups.
+//! 2. For each listed expert, a thread adds the number of better experts in the other warps' lists. Only the
+//!    lists of the selected groups take part.
 //! 3. The first warp writes the k best experts.
 
 mod memory;
@@ -23,8 +23,9 @@ use cluster_topk_abi::logits::to_descending_key;
 use cluster_topk_abi::params::{RouteParams, RouterShape};
 use memory::RouterBlockMemory;
 
-/// The key of a missing expert or group. A real key is [`to_descending_key`] of a score, so smaller keys are
-/// better. This key is worse than all of them, and the ranking can still add 1 to it without an overflow.
+/// The key of a missing expert or group. A real key is [`to_descending_key`] of a score plus its bias, or of
+/// a group's rating, so smaller keys are better. This key is worse than all of them, and the ranking can
+/// still add 1 to it without an overflow.
 const ABSENT_KEY: u32 = u32::MAX - 1;
 
 /// Routes one token per block.

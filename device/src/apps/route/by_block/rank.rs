@@ -54,7 +54,8 @@ pub(super) unsafe fn fill_warp_list(
 }
 
 /// Returns the key by which this warp's group is rated: the key of its best expert, or the key of the sum of
-/// its two best scores. Each lane passes its `key`, and the `rank` of that key in the warp.
+/// its two best scores, including their biases. Each lane passes its `key`, and the `rank` of that key in the
+/// warp.
 ///
 /// # Safety
 ///
@@ -65,6 +66,7 @@ unsafe fn group_key(params: &RouteParams, key: u32, rank: u32) -> u32 {
     let second = warp::reduce_min(FULL_MASK, if rank == 0 { ABSENT_KEY } else { key });
     let sum_key =
         to_descending_key(RouterShape::add_scores(from_descending_key(best), from_descending_key(second)));
+    // A group with a single expert has no second key.
     if second == ABSENT_KEY || params.config.scores_groups_by_max { best } else { sum_key }
 }
 
@@ -105,7 +107,8 @@ pub(super) unsafe fn merge_lists(shape: RouterShape, memory: RouterBlockMemory) 
     }
 }
 
-/// Returns a bitmask of the warps whose experts may be selected, which are the warps of the best groups.
+/// Returns a bitmask of the warps whose experts may be selected, which are the warps of the best groups, or
+/// all warps if there is only one group.
 ///
 /// # Safety
 ///

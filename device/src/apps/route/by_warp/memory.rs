@@ -91,6 +91,7 @@ impl<const ITEMS: usize> RouterWarpMemory<ITEMS> {
     }
 
     /// Sorts the candidates. Each lane takes one candidate, and finds its rank by counting the better ones.
+    /// Equal keys are ordered by their slots, so the lower expert wins a tie.
     ///
     /// # Safety
     ///
@@ -123,6 +124,7 @@ impl<const ITEMS: usize> RouterWarpMemory<ITEMS> {
         self.ranked_slots.load(rank)
     }
 
+    /// Returns the score, without the bias, of the expert in `slot`.
     #[inline(always)]
     pub(super) fn score(self, slot: u32) -> f32 {
         f32::from_bits(self.keys_and_scores.load(Self::SLOTS + slot))

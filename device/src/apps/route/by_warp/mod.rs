@@ -6,9 +6,9 @@
 //!
 //! 1. The lanes of each group of experts find the group's two best keys with shuffles, and the warp selects
 //!    the best groups.
-//! 2. The k-th best of the lanes' best keys serves as a *bound*, as in the
-//!    [warp algorithm](crate::select::warp). The experts whose keys are at most the bound are the
-//!    *candidates*.
+//! 2. The lanes' best keys give a *bound* that at least k experts pass, as in the [warp
+//!    algorithm](crate::select::warp). The experts of the selected groups whose keys are at most the bound
+//!    are the *candidates*.
 //! 3. Up to 32 candidates are listed in shared memory, and each one gets its rank by counting the better
 //!    candidates.
 

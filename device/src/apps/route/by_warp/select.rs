@@ -38,7 +38,8 @@ pub(super) unsafe fn is_in_selected_group<const ITEMS: usize>(
             [best, second].map(|key| warp::shuffle_xor(FULL_MASK, key, distance));
         (best, second) = (best.min(other_best), second.min(other_second).min(best.max(other_best)));
     }
-    // A group is rated by the sum of its two best scores, or by its best score alone.
+    // A group is rated by the sum of its two best scores, or by its best score alone. These scores include
+    // the biases.
     let sum_key =
         to_descending_key(RouterShape::add_scores(from_descending_key(best), from_descending_key(second)));
     let mut group_key =
@@ -71,7 +72,7 @@ pub(super) unsafe fn lane_candidates<const ITEMS: usize>(
     k: u32,
 ) -> ItemSet {
     let best = if is_eligible { best_two(keys).0 } else { ABSENT_KEY };
-    // Take the k-th best of the lanes' best keys as a bound. A key *passes* if it is at most the bound, so
+    // Take a bound that the best keys of at least k lanes pass. A key *passes* if it is at most the bound, so
     // the clamp keeps `ABSENT_KEY` from passing.
     let bound = kth_distinct_bound(best, k).0.min(ABSENT_KEY - 1);
     let candidates = if is_eligible { ItemSet::matching(keys, |key| key <= bound) } else { ItemSet::EMPTY };
