@@ -28,8 +28,10 @@ pub struct DeviceLimits {
     pub max_active_clusters: [ActiveClusters; 5],
     /// The number of SMs, which is at least 1.
     pub sm_count: u32,
-    /// The caller's limit on the number of blocks in a launch of a grid kernel. A *grid kernel* is one whose
-    /// blocks synchronise through global memory, such as the grid versions of gather and of the sort.
+    /// The caller's limit on the number of SMs that a grid kernel divides among the segments, at one block
+    /// per SM. Every segment still gets a block, so a launch with more segments has more blocks. In this
+    /// type, *grid kernel* means the grid version of either gather or the sort, whose blocks synchronise
+    /// through global memory.
     pub max_grid_kernel_blocks: Option<u32>,
 }
 
@@ -65,7 +67,7 @@ impl DeviceLimits {
         self.sm_count - unused
     }
 
-    /// Returns the number of SMs that a grid kernel may use.
+    /// Returns the number of SMs that a grid kernel may divide among the segments.
     pub(super) const fn grid_kernel_sms(&self) -> u32 {
         match self.max_grid_kernel_blocks {
             Some(limit) if limit < self.sm_count => limit,
@@ -125,6 +127,8 @@ impl DeviceLimits {
         blocks * (smem_bytes + SMEM_RESERVED_PER_BLOCK) <= self.smem_per_sm_bytes()
     }
 
+    /// Returns the size of an SM's shared memory, which is what the largest possible block takes up,
+    /// including its reserved bytes.
     pub(super) const fn smem_per_sm_bytes(&self) -> u32 {
         self.smem_per_block_optin_bytes + SMEM_RESERVED_PER_BLOCK
     }

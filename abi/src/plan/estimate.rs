@@ -15,7 +15,8 @@ use crate::plan::rules::AssumedLengths;
 use crate::plan::sort::{self, SortLaunch};
 use crate::policy::CollectMemory;
 
-/// For mixed lengths, the cost model assumes that one row in ten is long.
+/// For mixed lengths, the cost model assumes that one row in this many is *long*, which means that it has at
+/// least the length that the launch is sized for.
 const ROWS_PER_FULL_ROW: u64 = 10;
 /// For mixed lengths, the cost model assumes that a short row has three keys per selected item.
 const SHORT_ROW_KEYS_PER_ITEM: u32 = 3;
@@ -30,10 +31,11 @@ pub struct Estimate {
     /// full one.
     mixed_length_work: Option<MixedLengthWork>,
     /// The work of the launch that zeroes the counters of a [divided](crate::plan::LaunchStyle::Divided)
-    /// launch. The grid kernel needs such a launch too, but its time is included in that kernel's
-    /// coefficients.
+    /// launch. It is `None` if the lengths are in device memory, because such calls are assumed to reuse
+    /// their counters. The grid kernel needs a launch that zeroes memory too, but its time is included in
+    /// that kernel's coefficients.
     pub zero_fill_work: Option<LaunchWork>,
-    /// The work of [`Choice::short_row_launch`].
+    /// The work of the warp kernel that runs first, which is [`Choice::short_row_launch`].
     short_row_work: Option<LaunchWork>,
     /// The work of assigning the rows in a divided launch, or of applying options in the grid kernel.
     optional_step_work: Option<LaunchWork>,
@@ -148,15 +150,16 @@ impl Estimate {
         costs.time(&self.full_row_work) + self.extra_time(costs)
     }
 
-    /// Returns the mean time in nanoseconds over many calls with mixed lengths.
+    /// Returns the mean time in nanoseconds over many calls with mixed lengths. If no row can be much shorter
+    /// than the others, this is the [time with full rows](Self::time_with_full_rows).
     pub fn time_with_mixed_lengths(&self, costs: &Costs) -> f64 {
         let selection_time =
             self.mixed_length_work.map_or_else(|| costs.time(&self.full_row_work), |mixed| mixed.time(costs));
         selection_time + self.extra_time(costs)
     }
 
-    /// Returns all work other than the selection itself. This work is the same for full rows and mixed
-    /// lengths.
+    /// Returns all work other than the selection in [`Choice::launch`]. This work is the same for full rows
+    /// and mixed lengths.
     fn extra_work(&self) -> impl Iterator<Item = &LaunchWork> {
         let selection_extras = self.short_row_work.iter().chain(&self.optional_step_work);
         selection_extras.chain(self.auxiliary_work.launches()).chain(&self.zero_fill_work)
@@ -220,7 +223,7 @@ impl RowsByKernel {
         let (Some(mean), Some(_)) = (choice.problem.mean_length, &choice.short_row_launch) else {
             return Self { warp_rows: all_rows, block_rows: all_rows };
         };
-        // The total number of keys limits how many rows can be long.
+        // The total number of keys limits how many rows can have the full length.
         let max_long_rows = all_rows.count.saturating_mul(mean) / u64::from(all_rows.len.max(1));
         let short_len = ServingPlan::MAX_WARP_ROW_LEN.min(mean as u32);
         Self {
@@ -230,8 +233,8 @@ impl RowsByKernel {
     }
 }
 
-/// The work of the separate sort and of the auxiliary launches. It does not depend on which selection kernel
-/// runs. A field is `None` if the call has no such launch.
+/// The work of the separate sort and of the auxiliary launches. It is the same for all variants that have the
+/// same `FusedStages`. A field is `None` if the call has no such launch.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct AuxiliaryWork {
     sort_by_key: Option<LaunchWork>,

@@ -12,8 +12,8 @@ use crate::plan::variant::Variant;
 
 impl Planner {
     /// Plans the launches with which `variant` would run `call`, or returns `None` if the variant does not
-    /// support the call. It does not check whether the caller allows the variant, and leaves
-    /// [`Choice::reason`] empty.
+    /// support the call. It does not apply the [pruning rules](super::PruningRule), and may return a variant
+    /// that the caller does not allow. It leaves [`Choice::reason`] empty.
     pub fn evaluate(&self, variant: Variant, call: &Problem, lengths: AssumedLengths) -> Option<Choice> {
         let fused_stages = FusedStages::for_variant(variant, call, self)?;
         let kernel_problem = fused_stages.kernel_problem(call);

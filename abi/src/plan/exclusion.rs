@@ -1,5 +1,6 @@
 //! The reasons, other than the type and layout of the rows, why a call cannot use the serving kernel. The
-//! planner acts on them, and the host's plan reports them to the user.
+//! host's plan reports them to the user. The planner takes the limits on the key width and k from here, and
+//! has its own rule for the caller's settings in `rules.rs`.
 
 use crate::key_order::KeyWidth;
 use crate::plan::planner::Planner;
@@ -42,8 +43,9 @@ impl Problem {
 }
 
 impl Planner {
-    /// Returns which of the caller's settings rules out the serving kernel, if any. The result applies only
-    /// to calls that have neither options nor lengths in device memory.
+    /// Returns which of the caller's settings rules out the serving kernel, if any. The result is meant for
+    /// calls that have neither options nor lengths in device memory. Any change to the default policy counts
+    /// here, whereas the planner ignores a change that only allows wider clusters.
     pub fn serving_exclusion(&self, backend: BackendOverride) -> Option<ServingExclusion> {
         if backend != BackendOverride::Automatic {
             Some(ServingExclusion::ForcedBackend)

@@ -61,10 +61,11 @@ impl FusedStages {
     }
 }
 
-/// Returns whether the call is sorted, and the family's kernel cannot sort the items itself.
+/// Returns whether the family's kernel leaves the sorting of the items to a separate launch.
 fn needs_separate_sort(family: Family, call: &Problem, planner: &Planner) -> bool {
     let sizing = match family.backend() {
         // The serving kernel and the kernels of the baseline backend never leave the sort to another launch.
+        // If one of them cannot sort the items, it does not support the call.
         _ if family.is_serving() => return false,
         Backend::Baseline => return false,
         Backend::Cluster => planner.policy.sizing,
@@ -78,6 +79,7 @@ fn needs_separate_sort(family: Family, call: &Problem, planner: &Planner) -> boo
 fn supports_options(family: Family, call: &Problem) -> bool {
     match family {
         Family::Network => call.has_only_network_options,
+        // The grid kernel's form with options is compiled for the same key widths as the serving kernel.
         Family::SampledCooperative => {
             call.has_only_grid_options
                 && call.serving_exclusion() != Some(ServingExclusion::UnsupportedKeyWidth)

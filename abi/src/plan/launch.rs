@@ -90,7 +90,7 @@ pub struct RadixPlan {
     pub uses_large_k_kernel: bool,
     /// The maximum number of a segment's chunks that one block (one *rank* of the cluster) owns.
     pub chunks_per_rank: u32,
-    /// The waves in which the segments are processed. They are unknown under
+    /// The waves in which the segments are processed. The device is not queried, and this is `None`, under
     /// [`ClusterSizing::Portable`](crate::policy::ClusterSizing::Portable).
     pub waves: Option<Waves>,
     /// Why this cluster width was chosen.
@@ -98,13 +98,14 @@ pub struct RadixPlan {
 }
 
 impl RadixPlan {
-    /// Returns how many of a block's [chunks](Self::chunks_per_rank) stay in shared memory.
+    /// Returns how many of a block's [chunks](Self::chunks_per_rank) fit in its stages. They stay in shared
+    /// memory unless the launch [streams](Self::is_streaming).
     #[must_use]
     pub const fn resident_chunks_per_rank(&self) -> u32 {
         if self.chunks_per_rank < self.stages { self.chunks_per_rank } else { self.stages }
     }
 
-    /// Returns how many of a block's [chunks](Self::chunks_per_rank) do not stay in shared memory. Every pass
+    /// Returns how many of a block's [chunks](Self::chunks_per_rank) do not fit in its stages. Every pass
     /// over all keys reads these chunks from global memory. One such pass is enough if the resident chunks
     /// give a good bound on the k-th key.
     #[must_use]
@@ -112,7 +113,7 @@ impl RadixPlan {
         self.chunks_per_rank.saturating_sub(self.stages)
     }
 
-    /// Returns whether every segment stays in shared memory after it has been read once.
+    /// Returns whether every segment fits in the stages of its cluster.
     #[must_use]
     pub const fn is_resident(&self) -> bool {
         self.reread_chunks_per_rank() == 0
@@ -130,8 +131,10 @@ pub struct SelectionLaunch {
     pub shape: LaunchShape,
     /// The kernel's launch parameters. The host fills in the address of the workspace.
     pub params: LaunchParams,
-    /// The number of keys or candidates that a block can hold. If a block works on several segments at once,
-    /// this is the capacity for one of them.
+    /// The number of one segment's keys that a block is sized for. For gather with clusters and for the
+    /// serving kernel, this is the segment length divided by the cluster width, even if the block does not
+    /// store all of those keys. For the grid kernel, it is the capacity of the candidate buffer. For the
+    /// other kernels, it is the number of keys that a block can hold.
     pub key_capacity: u32,
     /// The bytes of workspace that the kernel needs.
     pub workspace_bytes: u64,

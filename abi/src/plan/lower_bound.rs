@@ -63,6 +63,7 @@ impl TimeLowerBounds {
     pub(super) fn time_lower_bound(&self, variant: Variant) -> u64 {
         let time_for = |rows| self.auxiliary_time + self.min_selection_time(variant, rows);
         let mut time = time_for(self.full_rows);
+        // A bound of 0 stays 0. Skipping that case avoids dividing 0 by 0 below.
         if let Some(MixedRows { long_rows, short_rows, all_short_probability }) = self.mixed_rows
             && time > 0.0
         {

@@ -4,7 +4,7 @@
 //! | term | meaning |
 //! | --- | --- |
 //! | [`Problem`] | a call, described by plain numbers and flags. Where both occur, `call` is the whole call and `problem` is the selection kernel's part |
-//! | [`Family`] | one selection kernel, in all its key widths and sizes |
+//! | [`Family`] | a set of selection kernels that the planner treats alike, such as the warp kernels for all key widths and row lengths |
 //! | [`Variant`] | one way to launch a family, such as `sampled-cluster-w8`, which has clusters of 8 blocks |
 //! | [`Choice`] | all launches with which a variant runs a call, and their estimated time |
 //! | [style](LaunchStyle) | what distinguishes two variants of a family that have the same cluster width |
@@ -17,10 +17,10 @@
 //! | compaction | auxiliary launches that pass the keys or the items through the workspace |
 //! | grid kernel | the gather algorithm without clusters. [`Family`] relates all families to their algorithms |
 //! | divided launch | a launch of the serving kernel in which one wave of blocks shares out the rows by length, and a long row may get several blocks |
-//! | [backend](crate::selector::Backend) | a class of families: *baseline* (at most a block per segment), *cluster* or *grid* |
+//! | [backend](crate::selector::Backend) | a class of families: *baseline* (at most a block per segment, except in a divided launch), *cluster* or *grid* |
 //! | width | the number of blocks per cluster, unless it is a key width |
 //! | cluster caps | the caller's restrictions on clusters, in [`Planner::policy`] |
-//! | portable | a launch with 8 blocks per cluster and 48 KiB of shared memory, which needs no query of the device |
+//! | portable | a launch with 8 blocks per cluster and at most 48 KiB of shared memory per block, which needs no query of the device |
 //! | full row | a row of the length that the launch is sized for, which is usually the maximum length |
 //! | tuner | the tool that times the variants on the user's GPU, and saves the winners in a *tuning table* |
 //! | wave | the blocks of a launch that run at the same time |
@@ -28,11 +28,13 @@
 //! [`Planner::choose`] takes three steps:
 //!
 //! 1. It **lists** the variants that the caller allows and that may support the call, and sorts them by a
-//!    cheap lower bound on their time.
+//!    cheap lower bound on their time. The variants that no [`PruningRule`] excludes *compete* for the call.
+//!    The others are listed only if no competing variant can run.
 //! 2. It **evaluates** the variants in that order, by planning their launches and estimating their time. It
 //!    stops when the lower bounds show that none of the remaining variants can win.
-//! 3. It **picks** the fastest variant. If the workspace is too small for that variant, it picks the fastest
-//!    one that fits. A call asks for more workspace only if no variant fits.
+//! 3. It **picks** the fastest variant, after adding a [small penalty](with_width_penalty) for wide clusters.
+//!    If the workspace is too small for that variant, it picks the fastest one that fits. The result needs
+//!    more workspace than the call has only if no variant fits.
 //!
 //! | question | file |
 //! | --- | --- |
@@ -49,7 +51,7 @@
 //!
 //! In that file, a line marked `ragged` is a call whose segments have different lengths, and shows their
 //! mean. The host's only upper bound on such a length is the total number of keys, so the launch is sized for
-//! `Problem::typical_len` instead.
+//! a few times the mean instead (see `Problem::typical_len`).
 //!
 //! # An example
 //!

@@ -7,7 +7,8 @@ use crate::plan::variant::Family;
 use crate::policy::ClusterPolicy;
 
 /// How the serving kernel reads its rows. The modes other than `Default` exist for measurements and tests.
-/// Only `Default` and `LoadAfterLength` use the fast path.
+/// Only `Default` and `LoadAfterLength` use the kernel's *fast path*, which handles the most common calls.
+/// Its *general path* handles all others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServingMode {
     /// The library's normal behaviour.
@@ -55,20 +56,21 @@ impl Planner {
     }
 
     /// Returns the widest cluster that the gather algorithm may use. Returns `None` if the device, the
-    /// cluster caps or k rule out such clusters.
+    /// cluster caps or k rule out such clusters. In that case the serving kernel may not use clusters either.
     pub(super) fn max_gather_width(&self, problem: &Problem) -> Option<u32> {
         if !self.capability.cluster_capable() {
             return None;
         }
-        // The policy's settings for kernels that read the keys only once apply to the gather kernel.
+        // The gather kernel is one of the kernels that the policy calls *read-once*.
         let max_policy_width = self.policy.read_once_width(problem.max_items().into())?;
         Some(max_policy_width.min(self.limits.max_cluster_width))
     }
 }
 
 impl ClusterPolicy {
-    /// Returns the widest cluster that the caller allows, which is 8 blocks by default. A wider cluster needs
-    /// nearly a whole GPC to be free, and would stall while a communication kernel runs.
+    /// Returns the widest cluster that the caller allows, which is `max_cluster_width`, or else
+    /// `forced_width`, or else 8 blocks. The default is 8 because a wider cluster needs nearly a whole GPC to
+    /// be free, and would stall while a communication kernel runs.
     pub(super) fn max_allowed_width(&self) -> u32 {
         self.max_cluster_width.or(self.forced_width).unwrap_or(MAX_PORTABLE_CLUSTER_WIDTH)
     }

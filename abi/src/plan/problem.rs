@@ -9,14 +9,15 @@ use crate::layout::TileGeometry;
 use crate::partition::SegmentSplit;
 use crate::policy::{BucketSortLayout, ClusterPolicy, word_bytes};
 
-/// How a block loads the keys of a segment into shared memory. Cluster radix loads them in *chunks* of a
-/// fixed size, and the number of chunks depends on the method.
+/// Whether the keys of a segment are contiguous, which decides how a kernel can load them. The variants are
+/// named after the methods of cluster radix. That kernel loads the keys in *chunks* of a fixed size, and the
+/// number of chunks depends on the method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum LoadMethod {
-    /// Bulk copies of adjacent keys. The unaligned keys at both ends of the segment are loaded separately
-    /// ([`SegmentSplit::aligned`]).
+    /// The keys are contiguous, so cluster radix can use bulk copies. It loads the unaligned keys at both
+    /// ends of the segment separately ([`SegmentSplit::aligned`]).
     Bulk,
-    /// One load for each key, which works for any stride ([`SegmentSplit::without_edges`]).
+    /// The keys have any other stride, so each key needs its own load ([`SegmentSplit::without_edges`]).
     Strided,
 }
 
@@ -36,7 +37,7 @@ pub enum AuxiliaryLaunches {
     /// One launch after the selection kernel translates the selected indices.
     MapIndices,
     /// The selection kernel writes the items to the workspace, and a final launch writes them to the outputs.
-    /// A compaction may contain a second selection, and the host plans each one as a separate call.
+    /// If a compaction contains a second selection, the host plans that selection as a separate call.
     Compaction {
         /// The bytes of workspace that the compaction itself needs.
         workspace_bytes: u64,
@@ -126,7 +127,8 @@ pub struct Problem {
     /// Whether the keys are floats. Integer keys are usually small and so have the same high bits, which
     /// slows some kernels down.
     pub has_float_keys: bool,
-    /// The maximum length of a segment, in keys. Values above 2^31 − 1 are treated as 2^31 − 1.
+    /// The maximum length of a segment, in keys. [`Planner::choose`](super::Planner::choose) rejects values
+    /// above 2^31 − 1. The functions that only size a launch treat them as 2^31 − 1.
     pub max_segment_size: u64,
     /// The number of segments.
     pub num_segments: u64,
@@ -148,14 +150,14 @@ pub struct Problem {
     /// If it is false, so are `is_sorted_by_index`, `excludes_keys`, `is_by_magnitude`,
     /// `has_only_network_options` and `has_only_grid_options`.
     pub has_options: bool,
-    /// Whether the options include `SortedByIndex`.
+    /// Whether the options include sorting the items by index.
     pub is_sorted_by_index: bool,
     /// Whether the options exclude some keys, by a mask or by skipping −∞.
     pub excludes_keys: bool,
     /// Whether the options include selection by magnitude.
     pub is_by_magnitude: bool,
-    /// Whether the call has options, and they are limited to those that the network kernel supports:
-    /// `SortedByIndex` and selection by magnitude.
+    /// Whether the call has options, and they are limited to those that the network kernel supports: sorting
+    /// by index, and selection by magnitude.
     pub has_only_network_options: bool,
     /// Whether the call has options, and they are limited to those that the grid kernel supports: selection
     /// by magnitude, the k-th key, and the number of better keys.
@@ -229,8 +231,8 @@ impl Problem {
         }
     }
 
-    /// Describes a call with unsorted output, no options, a stride of 1, and a length and k that the host
-    /// knows.
+    /// Describes a call with integer keys, unsorted output, no options, a stride of 1, and a length and k
+    /// that the host knows.
     pub fn for_plain_rows(key_width: KeyWidth, num_segments: u64, max_segment_size: u64, max_k: u64) -> Self {
         Self::new(key_width, ProblemSize { num_segments, max_segment_size, max_k }, CallFlags::empty())
     }
@@ -256,15 +258,14 @@ impl Problem {
         }
     }
 
-    /// Returns the bytes of shared memory that a cluster radix block needs to sort the items. This memory
-    /// follows the block's buffers for chunks of keys.
+    /// Returns the bytes of shared memory that a cluster radix block needs to sort the items, or 0 for
+    /// unsorted output. This memory follows the block's buffers for chunks of keys.
     #[must_use]
     pub const fn sort_smem_bytes(&self, policy: &ClusterPolicy) -> u32 {
         if !self.is_sorted {
             return 0;
         }
-        // Rounding up lets calls that differ only in k share a few launch shapes. Each new shape costs a
-        // driver query.
+        // Rounding up lets calls that differ only in k share a few launch shapes.
         let items = self.max_items().next_power_of_two();
         let sort_policy = policy.sort_policy();
         let items = arith::min(items as u64, sort_policy.capacity() as u64) as u32;
@@ -273,8 +274,9 @@ impl Problem {
     }
 
     /// Returns the segment length for which the planner sizes a launch and estimates its time. This is the
-    /// maximum length, unless the mean is known and far smaller. Some segments may then be longer than the
-    /// result, so it must not be used to decide whether a kernel supports the call.
+    /// maximum length, unless the mean is known. The result is then limited to four times the mean, or to
+    /// 32,768 if that is more. Some segments may be longer than that, so it must not be used to decide
+    /// whether a kernel supports the call.
     pub(super) fn typical_len(&self) -> u32 {
         const MULTIPLE_OF_MEAN: u64 = 4;
         const MIN_TYPICAL_LEN: u64 = 1 << 15;

@@ -8,7 +8,7 @@ use core::fmt;
 pub enum WidthReason {
     /// The longest segment is short and fits in a single thread block.
     SingleBlock,
-    /// The gather algorithm, which reads the keys only once, has the lowest estimated run time.
+    /// A kernel that normally reads the keys only once (gather or serving) has the lowest estimated run time.
     ReadsOnce,
     /// This width has the lowest estimated run time of all widths that were searched.
     LeastTime,
@@ -50,16 +50,17 @@ pub enum PlanError {
         /// The bytes that a block may use.
         available: u32,
     },
-    /// The segments need more blocks than a grid can have, even with the narrowest allowed clusters.
+    /// The segments need more blocks than a grid can have, even with the narrowest clusters.
     TooManySegments {
         /// The number of segments.
         given: u64,
         /// The maximum number of segments: [`MAX_GRID_BLOCKS`](crate::MAX_GRID_BLOCKS) divided by the width.
         limit: u64,
-        /// The narrowest allowed cluster width.
+        /// The narrowest cluster width: 8 if the caller asks for portable clusters, and 1 otherwise.
         cluster_width: u32,
     },
-    /// The device cannot run a cluster of any allowed width: the occupancy query returned 0 for all of them.
+    /// No allowed launch can run on the device, for example because the occupancy query returned 0 for every
+    /// allowed cluster width.
     NothingLaunchable,
     /// No backend supports the call, or the forced backend does not.
     Unsupported(UnsupportedRequest),

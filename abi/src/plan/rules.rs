@@ -69,6 +69,8 @@ pub(super) struct PlanContext<'a> {
     pub(super) has_cluster_caps: bool,
     /// Whether the caller asks for [`ClusterSizing::Portable`].
     pub(super) is_portable: bool,
+    /// The rows are assumed to be possibly short if their lengths are in device memory, unless the caller
+    /// forces a backend, a family or portable clusters.
     pub(super) lengths: AssumedLengths,
 }
 
@@ -111,9 +113,9 @@ impl<'a> PlanContext<'a> {
             && (variant.style != LaunchStyle::Divided || !(self.is_backend_forced || self.is_portable))
     }
 
-    /// Returns whether the family's backend is allowed. Forcing a backend or portable clusters excludes the
-    /// other backends, with two exceptions for calls with options, which are explained below. A forced family
-    /// is always allowed.
+    /// Returns whether the family's backend is allowed. Forcing a backend excludes the other backends. Asking
+    /// for portable clusters does so only if the cluster backend is the default for the call. Both rules have
+    /// an exception for calls with options, which the body explains. A forced family is always allowed.
     fn allows_backend_of(&self, family: Family) -> bool {
         let backend = family.backend();
         if self.is_family_forced(family) {

@@ -40,7 +40,8 @@ pub struct SortLaunch {
     pub members: u32,
     /// The maximum number of items that a block sorts at a time.
     pub capacity: u32,
-    /// The layout of the workspace rows that hold the indices, one row per segment.
+    /// The layout of the workspace rows that hold the indices, one row per segment. For the grid sort, a row
+    /// has two halves, each large enough for the segment's items.
     pub index_rows: SortWorkspace,
     /// The byte offset of the exchange areas, through which the blocks of a segment communicate. They follow
     /// the index rows, and must be zero when the kernel starts.
@@ -78,7 +79,8 @@ pub(super) const fn params(shape: LaunchShape, capacity: u32) -> LaunchParams {
     LaunchParams { threads: shape.threads, list_capacity: capacity, ..LaunchParams::NONE }
 }
 
-/// A launch of the block sort, which gives each segment one block.
+/// A launch of the block sort, which gives each segment one block. `Family::Sort` uses it too, and counts all
+/// keys of a segment as its items.
 pub(super) struct BlockSortShape {
     pub(super) shape: LaunchShape,
     /// The maximum number of items that a block can sort.
@@ -100,7 +102,8 @@ impl BlockSortShape {
         let max_blocks_per_sm = limits.resident_blocks(u32::MAX, shared_bytes);
         let blocks_per_sm = segments.div_ceil(limits.sm_count).clamp(1, max_blocks_per_sm);
         // Even threads that hold no items help to rank and write them. Each block therefore takes an equal
-        // part of the SM's threads, in whole warps, but no more than one thread per item.
+        // part of the SM's threads, in whole warps, but no more than one thread per item. It always gets
+        // enough threads to hold all items in registers.
         let useful_threads = (DeviceLimits::RESIDENT_THREADS_PER_SM / blocks_per_sm / 32 * 32).min(capacity);
         let threads =
             useful_threads.max(capacity / InterpolationSortLayout::items_per_thread(ordered_key_bytes));
@@ -109,8 +112,8 @@ impl BlockSortShape {
 }
 
 /// Plans the sort. The grid sort, which divides the SMs among the segments, runs in two cases: if a block
-/// cannot hold a segment's items, or if spreading them over idle SMs saves more than the grid sort's
-/// overhead. Otherwise the block sort runs.
+/// cannot hold a segment's items, or if spreading them over idle SMs saves more than the grid sort's overhead
+/// and leaves few enough items per block for its small kernel. Otherwise the block sort runs.
 pub(super) fn launch(problem: &Problem, limits: &DeviceLimits) -> SortLaunch {
     let items = problem.max_items();
     // A call with more than `u32::MAX` segments is rejected when its selection launch is planned.

@@ -224,15 +224,17 @@ impl BlockMemory {
         self.selected_indices + arith::max(2 * selected as u64, self.staged_bytes as u64) as u32
     }
 
-    /// Returns the size in bytes of the list for a pass that selects and sorts `selected` items.
+    /// Returns the size in bytes of the list into which the [select stage](SelectMemory) sorts `selected`
+    /// items.
     #[must_use]
     pub const fn list_bytes(self, selected: u32) -> u32 {
         // An index takes 2 bytes.
         SelectMemory::list_bytes(self.ordered_key_bytes, 2, selected)
     }
 
-    /// Returns the layout of the pass that selects from the candidates and sorts the result. The candidates
-    /// occupy the block's histogram, so this pass puts its own histogram and its list in the staging area.
+    /// Returns the layout of the histogram pass in which the whole block selects from the candidates, and
+    /// sorts the result if the output is sorted. The candidates occupy the block's histogram, so this pass
+    /// puts its own histogram and its list in the staging area.
     #[must_use]
     pub const fn candidate_pass_memory(self) -> SelectMemory {
         SelectMemory {
@@ -242,8 +244,8 @@ impl BlockMemory {
         }
     }
 
-    /// Returns the layout of the pass that sorts `selected` items which are already selected. Its list
-    /// follows those items.
+    /// Returns the layout of the histogram pass that sorts `selected` items which are already selected. Its
+    /// list follows those items.
     #[must_use]
     pub const fn sort_pass_memory(self, selected: u32) -> SelectMemory {
         SelectMemory {

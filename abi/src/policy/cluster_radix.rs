@@ -9,13 +9,15 @@ use super::tunables::{CHUNK_BYTES, RADIX_BLOCKS_PER_SM, RADIX_THREADS};
 use crate::MAX_SEGMENT_SIZE;
 use crate::arch::{MAX_CLUSTER_WIDTH, MAX_PORTABLE_CLUSTER_WIDTH, PORTABLE_SMEM_BYTES};
 
-/// Maximum width of a radix digit. Its 4,096 buckets of 4 bytes take a third of the portable shared memory.
+/// Maximum value of [`ClusterPolicy::bits_per_pass`]. A histogram of 4,096 buckets of 4 bytes takes a third
+/// of the 48 KiB of shared memory that a block can have without an opt-in.
 const MAX_BITS_PER_PASS: u32 = 12;
 
 /// Maximum number of bytes that one phase of an `mbarrier` can expect from bulk copies.
 const MAX_EXPECTED_BYTES: u32 = (1 << 20) - 1;
 
-/// The per-block parameters of the cluster backend.
+/// The settings of the cluster backend: the compile-time parameters of cluster radix, and the caller's
+/// restrictions on the choice of a kernel and of its launch.
 ///
 /// The fields up to [`min_blocks_per_sm`](Self::min_blocks_per_sm) are compiled into the kernels. The
 /// remaining fields are read when a launch is planned, so they can change without recompiling a kernel.
@@ -32,7 +34,7 @@ pub struct ClusterPolicy {
     /// Alignment of every chunk in global and in shared memory, in bytes: a power of two from 16 to 1,024.
     /// Bulk copies require at least 16.
     pub load_align_bytes: u32,
-    /// Radix digit width in bits: 1 to 12.
+    /// Base-2 logarithm of the number of buckets in a radix pass: 1 to 12.
     pub bits_per_pass: u32,
     /// Maximum number of candidates that a block can buffer once it has a bound on the k-th key: 1 to 16,384.
     pub list_capacity: u32,
@@ -53,8 +55,9 @@ pub struct ClusterPolicy {
     /// Minimum number of chunks that a block must own to work on a segment. It is at least 1, so blocks
     /// without a chunk are always idle.
     pub min_chunks_per_block: u32,
-    /// Upper limit on the cluster width: 1 to 16. `None` means 8. [`ClusterSizing::Portable`] always uses 8
-    /// blocks, so a lower limit is an error with that sizing.
+    /// Upper limit on the cluster width: 1 to 16. `None` means [`forced_width`](Self::forced_width) if that
+    /// is set, and 8 otherwise. [`ClusterSizing::Portable`] always uses 8 blocks, so a lower limit is an
+    /// error with that sizing.
     pub max_cluster_width: Option<u32>,
     /// Upper limit on the number of chunks in a block's shared memory: at least 1, or `None` for no limit. A
     /// limit leaves shared memory free for a concurrent kernel.
@@ -62,9 +65,10 @@ pub struct ClusterPolicy {
     /// Restricts the planner's search to one cluster width, so that benchmarks can time launches that the
     /// planner would not choose.
     ///
-    /// The planner still chooses the kernel and the shared memory size. If the other limits or the device
-    /// rule out this width, the search finds no launch. Portable launches and single-block launches for short
-    /// segments involve no search, and so are not affected.
+    /// The planner still chooses the kernel and the shared memory size, and may choose a kernel of another
+    /// backend. If the other limits or the device rule out this width, it finds no launch with clusters.
+    /// Cluster radix does not adapt its portable launch or its single-block launch for short segments to this
+    /// width.
     pub forced_width: Option<u32>,
 }
 
@@ -88,9 +92,9 @@ impl ClusterPolicy {
         forced_width: None,
     };
 
-    /// Returns the maximum cluster width for the kernels that read the keys only once (gather and serving),
-    /// or `None` if this policy rules out those kernels for `k` items. The result never exceeds the portable
-    /// width of 8, because only the driver knows whether a device can run wider clusters.
+    /// Returns the maximum cluster width for the gather kernel, which is never more than 8. Returns `None`
+    /// if, for `k` items, this policy rules out clusters for both *read-once* kernels, gather and serving,
+    /// which normally read the keys only once. The width itself does not limit the serving kernel.
     #[must_use]
     pub fn read_once_width(&self, k: u64) -> Option<u32> {
         // These settings apply only to cluster radix, so a caller who changes them wants that kernel.
@@ -274,8 +278,8 @@ pub enum ClusterSizing {
     /// driver's occupancy query.
     #[default]
     Searched,
-    /// Uses [`ClusterShape::PORTABLE`] on every device, without querying the driver or raising any kernel
-    /// limit.
+    /// Uses the width of [`ClusterShape::PORTABLE`], and at most its shared memory, on every device, without
+    /// querying the driver or raising any kernel limit.
     ///
     /// The cluster width is compiled into the kernel, so an ordinary launch can run it. Keys that do not fit
     /// in shared memory are read again from global memory.
@@ -289,13 +293,13 @@ pub enum ClusterSizing {
 /// keys, and is never used in a portable launch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
 pub enum Streaming {
-    /// Streams only where that was found to be faster: when `k` is large, or when chunks are read more than
-    /// once and several blocks share an SM.
+    /// Follows a fixed rule for when streaming is faster. A launch streams if the selected items do not fit
+    /// in the candidate buffers, or if chunks are read more than once and several blocks share an SM.
     #[default]
     Estimated,
     /// Streams whenever possible.
     Always,
-    /// Never streams. This also disables the kernels for large `k`.
+    /// Never streams. This also disables the kernel for large `k`.
     Never,
 }
 

@@ -32,8 +32,8 @@ impl ModelSet {
     }
 }
 
-/// The best case for a variant's launch: the least work per block, and the most concurrency. These values are
-/// known without planning the launch, and give a lower bound on its time.
+/// The best case for a variant's launch: the least work for its busiest block, and the most concurrency.
+/// These values are known without planning the launch, and give a lower bound on its time.
 pub(in crate::plan) struct CostBound {
     /// The launch will use one of these models.
     pub possible_models: ModelSet,
@@ -45,9 +45,9 @@ pub(in crate::plan) struct CostBound {
     pub max_blocks_per_sm: u32,
     /// The minimum number of other blocks in a cluster that work on the same row.
     pub min_row_peers: u32,
-    /// The minimum number of keys that a block reads.
+    /// The minimum number of keys that the busiest block reads.
     pub min_keys: u32,
-    /// The minimum number of items that a block writes.
+    /// The minimum number of items that the busiest block writes.
     pub min_items: u32,
     /// The maximum number of bytes that one thread has in flight. It must be at least one 16-byte vector.
     pub max_bytes_in_flight_per_thread: u32,
@@ -65,6 +65,8 @@ impl Costs {
         limits: &DeviceLimits,
     ) -> f64 {
         use Term::*;
+        // The estimate lets one cluster run per wave even if it has more blocks than the device has SMs, so
+        // the blocks beyond that number must not count here.
         let total_blocks = rows.count.saturating_mul(bound.cluster_width.min(limits.sm_count).into());
         // As in `SmLoad`, `blocks` and `waves` count what the busiest SM runs.
         let blocks = total_blocks.div_ceil(limits.sm_count.into());

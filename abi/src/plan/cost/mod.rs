@@ -39,7 +39,7 @@ pub use work::{LaunchWork, Model};
 
 use crate::key_order::KeyWidth;
 
-/// The size of a vector, which is the widest load of a thread.
+/// The size in bytes of a vector, which is the widest load of a thread.
 pub(super) const VECTOR_BYTES: u32 = 16;
 
 enum_with_all! {
@@ -151,8 +151,9 @@ pub struct Costs {
     pub divided_factors: MixedLengthFactors,
 }
 
-/// How the time for the long rows and the time for the short rows of one launch combine. The larger of the
-/// two times counts in full, and the smaller one only in part.
+/// How the time for the long rows and the time for the short rows of one launch combine. The planner assumes
+/// such *mixed lengths* if the lengths are in device memory. The larger of the two times counts in full, and
+/// the smaller one only in part.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct MixedLengthFactors {
     /// The fraction of the smaller time that does not overlap with the larger time, in a launch of one wave.
@@ -231,7 +232,8 @@ impl Costs {
         let (key_bytes, writes_keys) = (f64::from(work.key_width.bytes()), f64::from(work.writes_keys));
         let per_thread = 1.0 / block.threads;
 
-        // The steps that run one after another.
+        // The steps that run one after another. `summed_thread_time` is the total for all of a block's
+        // threads, which share that work equally.
         let summed_thread_time = cost(WaveSampledKey) * block.sampled_keys
             + cost(WaveCandidate) * block.candidates
             + cost(WaveItem) * block.items

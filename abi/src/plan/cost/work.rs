@@ -114,7 +114,8 @@ impl UniformRows {
     }
 }
 
-/// The work of one block. Each field is a count, and is 0 if it does not apply to the kernel.
+/// The work of a launch's busiest block. Each field is a count, and is 0 if the kernel's model does not use
+/// it. A family may reuse a field for a quantity of its own, and says so where it fills the field in.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(in crate::plan) struct BlockWork {
     pub threads: f64,
@@ -127,7 +128,8 @@ pub(in crate::plan) struct BlockWork {
     pub key_slots: f64,
     /// The keys that the block reads.
     pub keys: f64,
-    /// The keys that the block reads more than once.
+    /// The number of times that the block reads a key again, apart from the repeated reads that every launch
+    /// with this model makes.
     pub reread_keys: f64,
     /// The bytes of keys that the block has in flight at a time. The formula assumes at least one vector per
     /// thread.

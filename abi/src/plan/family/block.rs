@@ -36,10 +36,11 @@ pub(super) fn work(
     problem: &Problem,
     limits: &DeviceLimits,
 ) -> LaunchWork {
-    // Usually so few keys pass the bound that the kernel compares each candidate with all others, and needs
-    // no radix pass. It does so for up to 256 candidates (96 in `BlockOfMoreThreads`) if k is at most 128,
-    // and for up to 512 otherwise. Above 350 items, the model assumes that there are too many candidates for
-    // that.
+    // Usually so few keys pass the bound that the kernel takes a shortcut. For k up to 128, one warp selects
+    // from up to 256 candidates, or 96 if the tile has few keys per thread. For larger k, the whole block
+    // selects from up to 512 candidates, if it has 32 keys per thread and they have at most 32 bits. The
+    // model charges both shortcuts one comparison per pair of items. Above 350 items, it assumes that there
+    // are too many candidates for a shortcut.
     let model = match rows.items {
         ..=128 => Model::BlockSmallK,
         129..=350 => Model::BlockMediumK,

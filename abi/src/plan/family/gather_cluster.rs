@@ -16,8 +16,9 @@ use crate::policy::{ClusterLists, SampledClusterPolicy};
 /// The number of blocks that fit in the registers of an SM.
 const MAX_BLOCKS_PER_SM: u32 = 2;
 
-/// Plans a launch with clusters of `width` blocks. Returns `None` if that width is not allowed, if a block
-/// cannot sort that many items, or if a block would need too much shared memory.
+/// Plans a launch with clusters of `width` blocks. Returns `None` if that width is not allowed for this k, if
+/// a block cannot sort that many items, if a block would need too much shared memory, or if the grid would
+/// have too many blocks.
 pub(super) fn launch(width: u32, planner: &Planner, problem: &Problem) -> Option<SelectionLaunch> {
     let limits = &planner.limits;
     if width > planner.max_gather_width(problem)?
@@ -49,7 +50,7 @@ pub(super) fn launch(width: u32, planner: &Planner, problem: &Problem) -> Option
         members: width,
         candidate_capacity,
         list_capacity: k,
-        // The memory for the selection ends where the candidate lists start, with their headers.
+        // The memory for the selection ends at the offset of the candidate lists' headers.
         selection_smem_bytes: lists.headers,
         ..LaunchParams::NONE
     };

@@ -20,8 +20,8 @@ const POLICY: GridPolicy = GridPolicy::DEFAULT;
 /// The kernel leaves a row of up to this many keys to a single block.
 const MAX_SINGLE_BLOCK_LEN: u32 = 16 * POLICY.threads;
 
-/// Plans a launch that fills the GPU, or a smaller one if there are too few segments or keys. The grid kernel
-/// supports every problem.
+/// Plans a launch that divides the SMs among the segments, as far as they have enough keys. Every segment
+/// gets at least one block. The grid kernel supports every problem.
 pub(super) fn launch(style: LaunchStyle, problem: &Problem, limits: &DeviceLimits) -> SelectionLaunch {
     let ordered_key_bytes = word_bytes(problem.key_width);
     // The limit of `i32::MAX` is never reached: the output of that many segments would not fit in a GPU's
@@ -68,7 +68,7 @@ struct GridCapacities {
     /// The capacity of the candidate buffer. If shared memory allows, it holds all expected candidates of a
     /// segment with a margin, so that the last block to finish the segment can take all of them.
     candidate_capacity: u32,
-    /// The capacity of the list of selected items.
+    /// The capacity of the list of selected items, or 0 if the kernel writes unsorted items without a list.
     list_capacity: u32,
 }
 

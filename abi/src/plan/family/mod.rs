@@ -38,9 +38,10 @@ use crate::plan::variant::{Family, Variant};
 use crate::selector::Backend;
 
 impl Family {
-    /// Returns the launch to use if a test or a measurement forces this family: its fastest variant, assuming
-    /// that every row has the typical length. The [styles](super::LaunchStyle) `Divided` and `LateLoads` are
-    /// not considered. Returns `None` if none of the remaining variants supports the problem.
+    /// Returns the launch of this family's fastest variant, assuming that every row has the length that the
+    /// launch is sized for. Tests use it to learn which launch to expect when they force the family. The
+    /// [styles](super::LaunchStyle) `Divided` and `LateLoads` are not considered. Returns `None` if none of
+    /// the remaining variants supports the problem.
     pub fn launch_if_forced(self, planner: &Planner, problem: &Problem) -> Option<SelectionLaunch> {
         let rows = UniformRows::new(problem, problem.num_segments, problem.typical_len());
         let launches = Variant::for_family(self)
@@ -109,6 +110,7 @@ pub(super) fn work(
         (Family::SampledCluster, ..) => gather_cluster::work(launch, rows, problem, limits),
         (Family::SampledCooperative, ..) => gather_grid::work(launch, rows, problem, limits),
         (Family::Prefill(size), ..) => prefill::work(size, launch, rows, problem, limits),
+        // Only the two block families remain.
         _ => block::work(launch, rows, problem, limits),
     };
     if is_copy_only(launch.family, rows, problem) {
@@ -128,8 +130,8 @@ pub(super) fn work(
 }
 
 /// Returns lower bounds on a variant's [`work`] without planning its launch. Returns `None` if none are
-/// known, as for the families that support only short rows. The caller then uses 0 as the lower bound on the
-/// selection kernel's time.
+/// known, as for the prefill kernel, the sort, and the families that hold a row in registers. The caller then
+/// uses 0 as the lower bound on the selection kernel's time.
 pub(super) fn cost_bound(
     variant: Variant,
     rows: UniformRows,
@@ -152,9 +154,10 @@ pub(super) fn cost_bound(
     }
 }
 
-/// Returns whether the family's kernel only copies `rows`, because all keys are selected, and no key is
-/// excluded by an option. The two gather families have no such shortcut: they run all of their steps, with
-/// every key as a candidate.
+/// Returns whether the family's kernel only copies `rows`, because all keys are selected, they need not be
+/// sorted by key, and no option excludes any. The result does not apply to the network, sort and subwarp
+/// kernels, whose own models cover such calls. The two gather families have no such shortcut: they run all of
+/// their steps, with every key as a candidate.
 const fn is_copy_only(family: Family, rows: UniformRows, problem: &Problem) -> bool {
     let has_shortcut = !matches!(family, Family::SampledCluster | Family::SampledCooperative);
     has_shortcut && rows.items == rows.len && !problem.is_sorted && !problem.excludes_keys

@@ -15,7 +15,8 @@ use crate::policy::NetworkPolicy;
 const MAX_BLOCKS_PER_SM: u32 = 8;
 
 pub(super) fn launch(problem: &Problem) -> Option<SelectionLaunch> {
-    // The network sorts 32-bit words, which cannot hold 64-bit keys.
+    // The kernel supports no length or k in device memory. It sorts 32-bit words, which cannot hold 64-bit
+    // keys.
     if !problem.are_sizes_known
         || problem.max_len() > NetworkPolicy::MAX_LEN
         || problem.key_width == KeyWidth::W64
@@ -47,10 +48,11 @@ pub(super) fn work(
     // A call that selects all keys without ordering them by key needs no sort. Otherwise there is one sort,
     // and another if the output is in index order.
     let sorts = if problem.is_copy_only() { 0 } else { 1 + u32::from(problem.is_sorted_by_index) };
-    let second_sort_chance =
+    let repeat_probability =
         if sorts > 0 { second_sort_probability(rows, position_bits, problem) } else { 0.0 };
-    // Approximates the probability that at least one of `row_count` rows needs the second sort.
-    let probability_for_any = |row_count: u64| (second_sort_chance * row_count as f64).min(1.0);
+    // Approximates the probability that the sort by key must be repeated for at least one of `row_count`
+    // rows.
+    let probability_for_any = |row_count: u64| (repeat_probability * row_count as f64).min(1.0);
     let rows_per_warp = NetworkPolicy::SLOTS_PER_WARP / row_slots;
     let expected_sorts = f64::from(sorts) + probability_for_any(rows_per_warp.into());
     let block = BlockWork {
@@ -60,7 +62,7 @@ pub(super) fn work(
         items: (block_rows * rows.items).into(),
         comparisons: expected_sorts * f64::from(bitonic_comparisons(block_slots, position_bits)),
         // This kernel has no candidates, so its model reuses the field for another quantity: the expected
-        // delay to the whole launch if any warp has to sort a second time.
+        // delay to the whole launch if any warp has to repeat its sort.
         candidates: probability_for_any(rows.count) * f64::from(block_slots * position_bits),
         ..BlockWork::default()
     };
@@ -68,9 +70,10 @@ pub(super) fn work(
     LaunchWork::new(Model::Network, block, load, rows, problem, limits)
 }
 
-/// Estimates the probability that a row needs a second sort. The kernel overwrites the lowest `position_bits`
-/// bits of a 32-bit key with the key's position, and must sort again if that makes different keys equal.
-/// Integers are usually small and differ only in their low bits, so they nearly always need the second sort.
+/// Estimates the probability that the sort of a row by key must be repeated. The kernel overwrites the lowest
+/// `position_bits` bits of a 32-bit key with the key's position, and must sort again if that makes different
+/// keys equal. Integers are usually small and differ only in their low bits, so they nearly always need the
+/// second sort.
 ///
 /// The result approximates the expected number of such collisions, so it may exceed 1.
 fn second_sort_probability(rows: UniformRows, position_bits: u32, problem: &Problem) -> f64 {
@@ -83,6 +86,7 @@ fn second_sort_probability(rows: UniformRows, position_bits: u32, problem: &Prob
             f64::from((rows.items * rows.len) << position_bits) / FLOATS_IN_KEY_RANGE
         }
         KeyWidth::W32 => 1.0,
+        // A key of 8 or 16 bits leaves enough space for the position.
         _ => 0.0,
     }
 }

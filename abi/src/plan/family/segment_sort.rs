@@ -1,4 +1,5 @@
-//! Plans the block sort as a selection kernel. Each segment gets one block, which sorts all of its keys.
+//! Plans [`Family::Sort`], which uses the interpolation sort (the *block sort* of `plan/sort.rs`) as a
+//! selection kernel. Each segment gets one block, which sorts all of its keys.
 
 use crate::plan::cost::{BlockWork, LaunchWork, Model, UniformRows};
 use crate::plan::device::DeviceLimits;

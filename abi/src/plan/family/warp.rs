@@ -63,8 +63,8 @@ pub(super) fn work(
     let block = &mut work.block;
     // Each row has about k candidates, and each of them is compared with all others.
     block.comparisons = block.items * f64::from(rows.items);
-    // Keys of up to 16 bits often tie with the bound, and all of these ties become candidates. The model
-    // assumes that their cost is proportional to the comparisons.
+    // Keys of up to 16 bits often equal the bound, and all such keys become candidates. The model assumes
+    // that their cost is proportional to the comparisons, and reuses the `candidates` field for it.
     block.candidates = if problem.key_width.bytes() <= 2 { block.comparisons } else { 0.0 };
     // If an option excludes some keys, the kernel examines the selected items a second time.
     block.reread_keys = if problem.excludes_keys { block.items } else { 0.0 };

@@ -3,7 +3,7 @@
 use super::LaunchStyle;
 use crate::selector::Backend;
 
-/// The cluster widths that cluster radix tries, widest first.
+/// All cluster widths that a launch can have, widest first. Cluster radix has variants for each of them.
 pub const CLUSTER_WIDTHS: [u32; 5] = [16, 8, 4, 2, 1];
 
 /// The block sizes that the serving kernel is compiled for.
@@ -52,7 +52,8 @@ pub struct FamilyDescription {
     pub worker: &'static str,
 }
 
-/// A set of selection kernels that differ only in their key width, or in how many keys they hold.
+/// A set of selection kernels that the planner treats alike. They differ in their key width, in how many keys
+/// they hold, or in features such as support for options.
 ///
 /// Most families are named after their algorithm in `docs/design.md`. The others match the names in saved
 /// tuning tables, which cannot change:

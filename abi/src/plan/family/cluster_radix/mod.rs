@@ -8,7 +8,8 @@
 //! fewer blocks wait for each other. [`plan_cluster_radix`] tries each width in [`CLUSTER_WIDTHS`] with two
 //! sizes of shared memory. For each combination it looks up how many clusters the driver runs at once, and it
 //! picks the combination with the lowest estimated time. If times are equal, the wider cluster wins, and then
-//! the larger shared memory.
+//! the larger shared memory. [`Planner::choose`] instead plans each combination as a separate [`Variant`],
+//! and compares them with the variants of the other families.
 //!
 //! # The variants
 //!
@@ -27,6 +28,9 @@
 //! blocks can run depends on which SMs are enabled in a particular GPU.
 //!
 //! # Without a search
+//!
+//! If the longest segment has at most [`ClusterPolicy::single_block_max_seg_size`] keys and fits in one
+//! block's shared memory, each segment gets a single block, unless the launch is portable.
 //!
 //! [`ClusterSizing::Portable`] always uses 8 blocks, each with up to 48 KiB of shared memory. Every GPU with
 //! clusters can launch that, except for a small MIG slice. No widths are compared, and the plan does not

@@ -25,7 +25,8 @@ pub(super) struct RadixPlanSearch<'a> {
     max_smem_bytes: u32,
     /// The part of `max_smem_bytes` that is needed for sorting. This memory follows the stages.
     sort_smem_bytes: u32,
-    /// The number of stages that fit in the remaining shared memory. It is at least 1.
+    /// The number of stages that fit in the remaining shared memory, up to the caller's limit. It is at least
+    /// 1.
     max_stages: u32,
     /// The number of chunks of the longest segment.
     max_chunks: u32,
@@ -167,6 +168,7 @@ impl<'a> RadixPlanSearch<'a> {
         let uses_large_k_kernel = self.uses_large_k_kernel(width, stages, reason);
         let is_streaming =
             uses_large_k_kernel || (chunks_per_rank > stages && self.may_stream(width, stages));
+        // The ring of a streaming block has at most one stage for each pair of barriers.
         let stages = if is_streaming { stages.min(self.policy.pipeline_stages) } else { stages };
         // This is at most `max_smem_bytes`, from which `max_stages` was derived.
         let dynamic_smem_bytes = self.geometry.bytes_for_stages(stages.into()) as u32 + self.sort_smem_bytes;
@@ -227,8 +229,8 @@ impl<'a> RadixPlanSearch<'a> {
         }
         let segments = self.problem.num_segments;
         let blocks_share_sms = segments.min(clusters.into()) > (limits.sm_count / cluster_width).into();
-        // The kernel for large k and `Streaming::Always` require streaming. Otherwise it pays off only if
-        // blocks share an SM, or if every pass reads the keys.
+        // The kernel for large k and `Streaming::Always` require streaming. Otherwise streaming pays off only
+        // if blocks share an SM, or if every radix pass reads the keys.
         let is_streaming = plan.is_streaming
             && (plan.uses_large_k_kernel
                 || blocks_share_sms

@@ -30,8 +30,8 @@ pub(super) enum ReadPattern {
     /// In every radix pass, and once more to write the selected items. The delegates give a bound, but the
     /// selected items do not fit in the candidate buffers.
     EveryPass,
-    /// Twice, if the kernel for large k runs. There is no bound, and the selected items do not fit in the
-    /// candidate buffers.
+    /// Twice if the kernel for large k runs, and otherwise as often as for `EveryPass`. There is no bound,
+    /// and the selected items do not fit in the candidate buffers.
     LargeK,
 }
 

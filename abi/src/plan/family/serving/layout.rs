@@ -21,7 +21,8 @@ pub(super) const MAX_RESIDENT_KEYS_PER_THREAD: u32 = 24;
 const ALWAYS_RESIDENT_KEYS: u32 = 8192;
 /// The maximum number of items per thread that a block can sort.
 const MAX_SORTED_ITEMS_PER_THREAD: u32 = 4;
-/// A streaming block gets enough slots for the candidates that remain if one key in this many is sampled.
+/// A streaming block gets enough slots for the candidates that pass the bound from a sample of one key in
+/// this many.
 const SAMPLE_STEP_FOR_SIZING: u32 = 12;
 /// The number of histogram buckets of a block that streams.
 const STREAMING_BUCKETS: u32 = 1024;
@@ -178,8 +179,9 @@ impl ServingLayoutPlanner<'_> {
         blocks.div_ceil(self.limits.usable_sms(self.cluster_width)).clamp(1, thread_limit)
     }
 
-    /// Allocates the slots for a block that does not stream. Returns `None` if the block cannot hold its part
-    /// of the longest row, even with an SM to itself.
+    /// Allocates the slots for a block that does not stream. Returns `None` if the launch is divided, if the
+    /// keys' indices would have to be stored, or if the block's part of the longest row is too long to keep
+    /// resident.
     fn allocate_for_resident_keys(&self, blocks_per_sm: u32) -> Option<SlotAllocation> {
         // The fast path streams any row that does not fit in registers, and then needs rings.
         let max_keys =
@@ -238,6 +240,7 @@ impl ServingLayoutPlanner<'_> {
         let block_bytes =
             (self.limits.smem_per_sm_bytes() / blocks_per_sm).saturating_sub(SMEM_RESERVED_PER_BLOCK);
         let slots_offset = self.memory(buckets, 0).slots;
+        // Convert the remaining bytes to slots, and round down to a multiple of `CAPACITY_ALIGN`.
         block_bytes.saturating_sub(slots_offset) / (CAPACITY_ALIGN * SLOT_BYTES) * CAPACITY_ALIGN
     }
 
@@ -271,6 +274,8 @@ impl ServingLayoutPlanner<'_> {
         }
     }
 
+    /// Returns whether the mode and the call allow the fast path, so that the layout must provide for it.
+    /// [`start_mode`](Self::start_mode) makes the final decision.
     fn tries_fast_path(&self) -> bool {
         matches!(self.mode, ServingMode::Default | ServingMode::LoadAfterLength)
             && self.problem.supports_fast_path

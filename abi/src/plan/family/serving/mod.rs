@@ -1,5 +1,6 @@
 //! Plans the serving kernel, which handles ordinary calls with float keys, and calls with options or with
-//! lengths in device memory.
+//! lengths in device memory. Its *fast path* handles the most common calls, and its *general path* handles
+//! all other calls and any row that the fast path gives up on.
 //!
 //! Each row gets a block or a cluster, except in a *divided* launch. There, one wave of blocks divides the
 //! rows by length, and *splits* each long row into *parts*, one per block. The blocks of a split row pass
@@ -25,7 +26,7 @@ use crate::plan::variant::{LaunchStyle, ServingBlockSize, Variant};
 use crate::policy::ServingMemory;
 use layout::{ServingLayout, ServingLayoutPlanner};
 
-/// Up to this mean row length, the warp kernel runs first and handles the short rows. With a greater mean,
+/// Up to this mean row length, the warp kernel may run first and handle the short rows. With a greater mean,
 /// many rows would be too long for a warp.
 const MAX_MEAN_LEN_FOR_WARPS: u64 = ServingPlan::MAX_WARP_ROW_LEN as u64 / 2;
 /// With fewer rows per SM, running the warp kernel first is not worth the additional launch.
@@ -121,6 +122,7 @@ fn is_width_available(width: u32, planner: &Planner, problem: &Problem) -> bool 
 fn can_divide(shape: LaunchShape, plan: &ServingPlan, problem: &Problem) -> bool {
     let rows = problem.num_segments;
     // Each block keeps a list of the rows that are assigned to it, which has `MAX_ROWS_PER_BLOCK` entries.
+    // The limit on the rows leaves one entry per block to spare.
     let max_listed_rows = u64::from(shape.blocks) * u64::from(ServingMemory::MAX_ROWS_PER_BLOCK - 1);
     let has_few_enough_rows = rows <= MAX_DIVIDED_ROWS.min(max_listed_rows)
         && rows * u64::from(problem.max_len()) < DIVIDED_KEYS_LIMIT;

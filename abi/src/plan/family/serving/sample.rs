@@ -67,6 +67,7 @@ impl ServingLayoutPlanner<'_> {
 
     /// Returns whether the `candidates` of a row fit in `slots` if several blocks stream the row.
     fn fits_in_several_blocks(&self, candidates: u32, slots: &SlotAllocation) -> bool {
+        // A launch without clusters shares a row only by splitting it, which takes at least two blocks.
         let per_block = self.candidates_per_block(candidates, self.cluster_width.max(2));
         // The last block of a split row takes the candidates of all blocks. By then its rings are free, so it
         // can use all slots.
@@ -88,7 +89,7 @@ impl ServingLayoutPlanner<'_> {
         let hidden_keys = rank * rank / (6 * self.threads);
         let expected = (rank + KeySamplePlan::rank_slack(rank) + hidden_keys) * step;
         // The margin covers either four standard deviations, or one chunk (what a warp reads at a time) of
-        // keys that tie with the bound.
+        // keys that equal the bound.
         let random_margin = (4 * rank.isqrt() + 6) * step;
         let tie_margin = self.keys_per_chunk() + step;
         (expected + random_margin.max(tie_margin)).min(self.problem.max_len())

@@ -1,5 +1,5 @@
 //! The quantities that the time of a serving kernel's launch depends on. The [parent module](super) defines
-//! *divided*, *split*, *part*, *resident* and *stream*.
+//! *divided*, *split*, *part*, *resident*, *stream* and *fast path*.
 
 use super::layout::MAX_RESIDENT_KEYS_PER_THREAD;
 use super::{is_warp_launch_worthwhile, resident_blocks};
@@ -124,7 +124,7 @@ pub(in crate::plan::family) fn cost_bound(
     })
 }
 
-/// Returns the maximum number of blocks among which a divided launch splits one of `rows`.
+/// Returns an upper limit on the number of blocks among which a divided launch splits one of `rows`.
 fn max_useful_parts(threads: u32, rows: UniformRows) -> u32 {
     (rows.len / (threads * ServingPlan::MIN_KEYS_PER_THREAD)).max(1)
 }
