@@ -17,7 +17,7 @@ use crate::policy::CollectMemory;
 
 /// For mixed lengths, the cost model assumes that one row in this many is *long*, which means that it has at
 /// least the length that the launch is sized for.
-const ROWS_PER_FULL_ROW: u64 = 10;
+const ROWS_PER_LONG_ROW: u64 = 10;
 /// For mixed lengths, the cost model assumes that a short row has three keys per selected item.
 const SHORT_ROW_KEYS_PER_ITEM: u32 = 3;
 
@@ -73,15 +73,15 @@ impl MixedRows {
             return None;
         }
         // A long row has the maximum length, unless a known mean rules that out: even if the long rows held
-        // all keys, they would be only `ROWS_PER_FULL_ROW` times as long as the mean. A long row is never
+        // all keys, they would be only `ROWS_PER_LONG_ROW` times as long as the mean. A long row is never
         // shorter than a full row.
         let max_long_len =
-            problem.mean_length.map_or(u64::MAX, |mean| mean.saturating_mul(ROWS_PER_FULL_ROW));
+            problem.mean_length.map_or(u64::MAX, |mean| mean.saturating_mul(ROWS_PER_LONG_ROW));
         let len = full_rows.len.max(max_long_len.min(problem.max_len().into()) as u32);
         Some(Self {
-            long_rows: UniformRows { count: full_rows.count.div_ceil(ROWS_PER_FULL_ROW), len, ..full_rows },
+            long_rows: UniformRows { count: full_rows.count.div_ceil(ROWS_PER_LONG_ROW), len, ..full_rows },
             short_rows: UniformRows { len: short_len, ..full_rows },
-            all_short_probability: no_full_row_probability(full_rows.count),
+            all_short_probability: no_long_row_probability(full_rows.count),
         })
     }
 }
@@ -201,13 +201,13 @@ fn geometric_mean(a: f64, b: f64) -> f64 {
 }
 
 /// Returns the probability that none of `rows` rows with mixed lengths is long.
-fn no_full_row_probability(rows: u64) -> f64 {
+fn no_long_row_probability(rows: u64) -> f64 {
     /// From this many rows on, the probability is below 1 %, and is treated as 0.
     const MIN_ROWS_FOR_CERTAINTY: u64 = 48;
     if rows >= MIN_ROWS_FOR_CERTAINTY {
         return 0.0;
     }
-    (0..rows).map(|_| 1.0 - 1.0 / ROWS_PER_FULL_ROW as f64).product()
+    (0..rows).map(|_| 1.0 - 1.0 / ROWS_PER_LONG_ROW as f64).product()
 }
 
 /// The rows that the cost model assumes for [`Choice::short_row_launch`] and for the selection kernel.

@@ -5,7 +5,7 @@
 use crate::key_order::KeyWidth;
 use crate::plan::planner::Planner;
 use crate::plan::problem::Problem;
-use crate::policy::{ClusterPolicy, GridPolicy};
+use crate::policy::GridPolicy;
 use crate::selector::BackendOverride;
 
 /// Why the serving kernel does not compete for a call.
@@ -18,7 +18,7 @@ pub enum ServingExclusion {
     /// The caller forces a backend, which is taken as a request for that backend's kernels other than the
     /// serving kernel.
     ForcedBackend,
-    /// The caller has changed the default [`ClusterPolicy`]. That is taken as a request for the kernels that
+    /// The caller has changed the default cluster policy. That is taken as a request for the kernels that
     /// the policy is meant for, such as cluster radix.
     ClusterCaps,
 }
@@ -44,12 +44,11 @@ impl Problem {
 
 impl Planner {
     /// Returns which of the caller's settings rules out the serving kernel, if any. The result is meant for
-    /// calls that have neither options nor lengths in device memory. Any change to the default policy counts
-    /// here, whereas the planner ignores a change that only allows wider clusters.
+    /// calls that have neither options nor lengths in device memory.
     pub fn serving_exclusion(&self, backend: BackendOverride) -> Option<ServingExclusion> {
         if backend != BackendOverride::Automatic {
             Some(ServingExclusion::ForcedBackend)
-        } else if self.policy != ClusterPolicy::DEFAULT {
+        } else if self.has_cluster_caps() {
             Some(ServingExclusion::ClusterCaps)
         } else {
             None

@@ -54,6 +54,16 @@ impl Planner {
     pub fn pruning_rule(&self, variant: Variant, problem: &Problem) -> Option<PruningRule> {
         PlanContext::new(self, problem, BackendOverride::Automatic).ok()?.pruning_rule(variant)
     }
+
+    /// Returns whether the caller's [`ClusterPolicy`] differs from the default, other than by allowing wider
+    /// clusters.
+    pub(super) fn has_cluster_caps(&self) -> bool {
+        // By default, clusters are limited to the portable width of 8. A higher limit restricts nothing, so
+        // it does not count as a cap.
+        let max_cluster_width =
+            self.policy.max_cluster_width.filter(|&cap| cap <= MAX_PORTABLE_CLUSTER_WIDTH);
+        ClusterPolicy { max_cluster_width, ..self.policy } != ClusterPolicy::DEFAULT
+    }
 }
 
 /// A call and a planner, together with the derived facts that the rules need for every variant.
@@ -64,8 +74,7 @@ pub(super) struct PlanContext<'a> {
     /// The backend that the caller forces, or else the default backend for this segment length and device.
     pub(super) backend: Backend,
     pub(super) is_backend_forced: bool,
-    /// Whether the caller's [`ClusterPolicy`] differs from the default, other than by allowing wider
-    /// clusters.
+    /// The result of [`Planner::has_cluster_caps`].
     pub(super) has_cluster_caps: bool,
     /// Whether the caller asks for [`ClusterSizing::Portable`].
     pub(super) is_portable: bool,
@@ -87,12 +96,7 @@ impl<'a> PlanContext<'a> {
         let is_anything_forced = is_backend_forced || is_portable || planner.forced_family.is_some();
         let may_be_short = problem.has_device_lengths && !is_anything_forced;
         let lengths = if may_be_short { AssumedLengths::MayBeShort } else { AssumedLengths::Full };
-        // By default, clusters are limited to the portable width of 8. A higher limit restricts nothing, so
-        // it does not count as a cap.
-        let max_cluster_width =
-            planner.policy.max_cluster_width.filter(|&cap| cap <= MAX_PORTABLE_CLUSTER_WIDTH);
-        let has_cluster_caps =
-            ClusterPolicy { max_cluster_width, ..planner.policy } != ClusterPolicy::DEFAULT;
+        let has_cluster_caps = planner.has_cluster_caps();
         Ok(Self { planner, problem, backend, is_backend_forced, has_cluster_caps, is_portable, lengths })
     }
 
