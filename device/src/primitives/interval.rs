@@ -33,6 +33,7 @@ impl<W: OrderedKey> KeyInterval<W> {
     #[inline(always)]
     pub fn narrow_to_bucket(self, bucket: u32, shift: u32, k: u32) -> Self {
         let min = self.min.saturating_add(W::from_shifted(bucket, shift)).min(self.max);
+        // `from_shifted(1, shift) - from_shifted(1, 0)` is `2^shift - 1` as a `W`.
         let max =
             min.saturating_add(W::from_shifted(1, shift).wrapping_sub(W::from_shifted(1, 0))).min(self.max);
         Self { min, max, k }

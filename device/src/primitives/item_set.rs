@@ -1,4 +1,5 @@
-//! A subset of the items (usually keys) that a thread holds in registers, stored as a bitmask.
+//! A subset of the elements (usually keys) of an array that a thread holds in registers, stored as a bitmask.
+//! In this module, an *item* is the number of an element in that array, and not a key with its index.
 
 use crate::arch::thread::WARP_SIZE;
 use crate::arch::warp;
@@ -132,9 +133,9 @@ impl ItemSet {
         });
     }
 
-    /// Calls `visit` for the items in the set in ascending order, until it returns `false`. The two words of
-    /// the bitmask have separate loops, so a `false` for an item below 32 skips only the other items below
-    /// 32.
+    /// Calls `visit` for the items in the set in ascending order. If `visit` returns `false`, the remaining
+    /// items in the same word of the bitmask are skipped. So after a `false` for an item below 32, the visits
+    /// continue with the items from 32 on.
     #[inline(always)]
     pub fn for_each_while(self, mut visit: impl FnMut(u32) -> bool) {
         for (mut word, first_item) in [(self.low, 0), (self.high, 32)].iter().copied() {

@@ -21,8 +21,8 @@ impl<W: OrderedKey, I: Scalar> SharedItems<W, I> {
     /// Returns an array of `capacity` items at the given byte offsets in shared memory.
     ///
     /// `words_offset` must be a multiple of 8, or of 16 if [`rank_among_best`](Self::rank_among_best) is
-    /// used. `indices_offset` must be a multiple of the size of `I`. The memory there is used only for 64-bit
-    /// ordered keys.
+    /// used. `indices_offset` must be a multiple of the size of `I`. The memory at `indices_offset` is used
+    /// only for 64-bit ordered keys.
     ///
     /// # Safety
     ///
@@ -60,7 +60,8 @@ impl<W: OrderedKey, I: Scalar> SharedItems<W, I> {
         Self { words, indices, ..self }
     }
 
-    /// Stores an item at `position`, which must be below the capacity. `index` must fit in an `I`.
+    /// Stores an item at `position`, which must be below the capacity. For 64-bit ordered keys, `index` must
+    /// fit in an `I`.
     #[inline(always)]
     pub fn set(self, position: u32, ordered: W, index: u32) {
         if W::BYTES == 4 {
@@ -170,7 +171,8 @@ impl<W: OrderedKey, I: Scalar> SharedItems<W, I> {
             ties_with_lower_index += u32::from(other_key == ordered && other_index < index);
             i += 1;
         }
-        // Here the *ties* are the items that have the same key as the item at `position`.
+        // The counts of *ties* refer to the key at `position`, which need not be the `k`-th key. They include
+        // the item at `position` itself.
         let selected_ties = k.saturating_sub(better_count).min(tie_count);
         // If larger indices are preferred, the ties with the smallest indices are the ones that are not
         // selected.

@@ -7,7 +7,7 @@
 //! | per-row arguments and page tables (GPU only) | `scalars`, `page_translation` |
 //! | ordering keys | [`ordered_key`], [`signs`], [`interval`], [`ties`] |
 //! | selecting among the keys in a warp's registers | `warp_bound`, `warp_tile` |
-//! | arrays of items | [`items`], [`records`] |
+//! | arrays of keys with their indices | [`items`], [`records`] |
 //! | sorting | [`sort`], [`warp_sort`], [`distribution`], [`bucket_sort`], [`interpolation_sort`] |
 //! | shared memory | [`region`] |
 //! | reductions, scans, searches and loops | the functions of this module, [`extremes`], [`item_set`], [`subwarp`] |
@@ -18,7 +18,8 @@
 //! * `K` is the unsigned integer type that holds a key's raw bits.
 //! * An [*ordered key*](ordered_key) is an unsigned integer that compares in the order of the call, so that
 //!   the best key is the smallest. `W` is its type, and a variable named `ordered` holds one.
-//! * Where a thread holds an array of keys in registers, its *item `i`* is element `i` of that array.
+//! * *Item* has two meanings. Usually it is a key with its index. But where a thread holds an array of keys
+//!   in registers, the thread's *item `i`* is element `i` of that array, and `ITEMS` is the array's length.
 //! * A *vector* is 16 bytes, which one instruction loads or stores.
 //! * A function named `carve` creates a handle to a part of the block's dynamic shared memory.
 //!

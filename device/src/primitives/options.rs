@@ -1,7 +1,7 @@
 //! Applies a call's options to the keys of a segment, as a selection kernel loads them.
 //!
-//! A kernel with options is compiled from the same source as the kernel without them, and differs in three
-//! ways:
+//! A *kernel with options* is a form of a kernel that is compiled with the `options` feature (see
+//! [`has_options`]). It differs from the form without options in three ways:
 //!
 //! * It selects only from the segment's *window*. An option can *force* the first and last few keys of a
 //!   segment into the result, whatever their values, and the window consists of the keys between them.
@@ -12,6 +12,8 @@
 //!
 //! If the call must never select −∞, the kernel also [*rewrites*](cluster_topk_abi::params::KeyRewrite) each
 //! key to an integer of the same order, in which −∞ is the worst possible key.
+//!
+//! The serving kernel uses windows and masks too, but has its own code for applying them.
 
 use super::ordered_key::{Key, KeyOrder};
 use super::segment::{Segment, read_segment_scalar};
@@ -20,8 +22,8 @@ use crate::arch::thread::{self, WARP_SIZE};
 use crate::arch::warp;
 use cluster_topk_abi::params::{Eligibility, Flags, KernelParams, ScalarForm, TableRows};
 
-/// Returns whether the selection kernel applies the options itself. On a GPU this is a compile-time constant,
-/// so the kernels without options contain none of the code for options.
+/// Returns whether this is a [kernel with options](self). On a GPU this is a compile-time constant, so the
+/// kernels without options contain none of the code for options.
 #[inline(always)]
 pub fn has_options(params: &KernelParams) -> bool {
     if cfg!(target_arch = "nvptx64") {
@@ -93,14 +95,16 @@ impl SegmentMask {
         Self { is_present: first_word.is_some(), words, first_bit: forced_first }
     }
 
-    /// Returns whether the mask allows key `index` of the window to be selected.
+    /// Returns whether the mask allows key `index` of the window to be selected. The mask must be
+    /// [present](Self::is_present).
     #[inline(always)]
     pub fn allows(&self, index: u32) -> bool {
         self.load_bits(index, 1) & 1 != 0
     }
 
-    /// Loads the mask bits of the `count` keys that start at key `index` of the window. `count` must be from
-    /// 1 to 32, and all of these keys must be in the window. The higher bits of the result are arbitrary.
+    /// Loads the mask bits of the `count` keys that start at key `index` of the window. The mask must be
+    /// [present](Self::is_present), `count` must be from 1 to 32, and all of these keys must be in the
+    /// window. The higher bits of the result are arbitrary.
     #[inline(always)]
     pub fn load_bits(&self, index: u32, count: u32) -> u32 {
         let first = self.first_bit + index;
@@ -172,8 +176,9 @@ impl<K: Key> Segment<'_, K> {
 
     /// Loads this lane's keys with `load`, and applies the options to them.
     ///
-    /// Item `i` of lane `l` must be key `first_index(i) + l` of the window. For items past the end, `load`
-    /// must return the worst key, and so does this function.
+    /// *Item `i`* is element `i` of the array that `load` returns. In lane `l`, it must be key
+    /// `first_index(i) + l` of the window. For items past the end, `load` must return the worst key, and so
+    /// does this function.
     ///
     /// # Safety
     ///

@@ -6,10 +6,10 @@
 
 use super::scalars::ScalarReader;
 
-/// The page table of one row.
+/// The page table of one row, or the row's offset.
 #[derive(Clone, Copy, Debug)]
 pub struct PageTranslation {
-    /// The entries of the page table, one for each page of the row.
+    /// The entries of the page table, one for each page of the row. A per-row offset is a single entry.
     pub entries: ScalarReader,
     /// The factor by which an entry is multiplied: the number of keys per page, or 1 for a per-row offset.
     pub page_size: u32,

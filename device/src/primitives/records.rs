@@ -58,7 +58,9 @@ impl<W: OrderedKey> GlobalRecords<W> {
     /// Copies this thread's portion of the first `count` records to the same positions in `destination`. The
     /// block's `threads` threads together copy all of them.
     ///
-    /// Returns the minimum and the maximum of the ordered keys that this thread has loaded.
+    /// Returns the minimum and the maximum of the ordered keys that this thread has loaded, which may include
+    /// the last record's key as well as those that it has copied. A thread that copies nothing returns
+    /// `(W::WORST, W::BEST)`.
     #[inline(always)]
     pub fn copy_to(self, destination: SharedItems<W, u32>, count: u32, threads: u32) -> (W, W) {
         let (mut position, mut min_key, mut max_key) = (thread::index(), W::WORST, W::BEST);

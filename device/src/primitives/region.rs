@@ -48,8 +48,9 @@ impl<T: Scalar> SharedRegion<T> {
         self.elements()
     }
 
-    /// Returns a handle whose address is recomputed at each use. Otherwise the compiler would compute the
-    /// addresses of the elements before a loop, and each would occupy a register.
+    /// Returns a handle to the region, whose address is [recomputed](rematerialize) at each call. Otherwise
+    /// the compiler would compute the addresses of the elements before a loop, and each would occupy a
+    /// register.
     #[inline(always)]
     fn elements(&self) -> Shared<T> {
         // SAFETY: the caller of `new` guarantees the conditions of `Shared::carve`.

@@ -2,7 +2,7 @@
 //!
 //! Normally the compiler hoists everything that depends only on a constant or on the thread's index out of a
 //! kernel's loops, and each hoisted value then occupies a register. These functions prevent that by passing
-//! the value through [`opaque`].
+//! the value through [`opaque`], so call them where the value is needed, inside the loop.
 
 use crate::arch::shared::Shared;
 use crate::arch::{Scalar, opaque, thread};

@@ -3,6 +3,9 @@
 //!
 //! Each element is loaded as two 32-bit halves. Code that needs only the lower half therefore runs the same
 //! instructions for both widths.
+//!
+//! A function that *starts loading* a value issues the load at once. The thread waits for the load only when
+//! it first uses the result.
 
 use crate::arch::global::Global;
 use cluster_topk_abi::params::ScalarArray;
@@ -154,7 +157,8 @@ impl ScalarReader {
 /// [several rows share one length](cluster_topk_abi::params::KernelParams::next_n). For example, three rows
 /// that share the length 10 have the deficits 2, 1 and 0, and so the lengths 8, 9 and 10.
 ///
-/// If `lengths_are_ends` is set, the start is subtracted too. Negative values become 0.
+/// If `lengths_are_ends` is set, `lengths` holds the ends of the rows, so the start is subtracted from the
+/// length too. A negative start or length becomes 0.
 #[inline(always)]
 pub fn load_start_and_len(
     [starts, lengths]: [ScalarReader; 2],

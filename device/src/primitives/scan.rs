@@ -85,7 +85,8 @@ pub unsafe fn block_exclusive_sum<const THREADS: u32>(scratch: Shared<u32>, valu
 #[inline(always)]
 pub(super) unsafe fn sum_of_previous_warps(threads: u32, scratch: Shared<u32>) -> u32 {
     block::sync();
-    // Each warp computes its own sum, which saves a second barrier.
+    // Each warp computes its own sum, which saves a second barrier. If the block is known to be a single
+    // warp, the test of `threads` lets the compiler remove the load.
     let (lane, warp_index) = (thread::lane(), thread::warp_index());
     let warp_sum = if threads > WARP_SIZE && lane < warp_index { scratch.load(lane) } else { 0 };
     // SAFETY: the caller guarantees that the whole block is here, and therefore the whole warp.

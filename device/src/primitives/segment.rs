@@ -65,7 +65,7 @@ pub fn derived_size(params: &KernelParams, segment: u64) -> i64 {
 }
 
 /// Returns whether the call's sizes must be read with [`derived_size`]. Derived sizes count as an option, so
-/// the host never passes such a call to a selection kernel without options.
+/// on a GPU `Segment::new` supports them only in the kernels with options and in the serving kernel.
 #[inline(always)]
 fn derives_sizes(params: &KernelParams) -> bool {
     params.next_n > 1 || params.flags.contains(Flags::LENGTHS_ARE_ENDS)
@@ -124,7 +124,7 @@ impl<'p, K: Key> Segment<'p, K> {
             // arguments would take as long as selecting from a short segment.
             return Self::for_checked_call(params, segment);
         }
-        // The rows have a fixed stride, and only their 32-bit sizes come from device memory.
+        // With this flag, the rows have a fixed stride, and only their 32-bit sizes come from device memory.
         if params.flags.contains(Flags::PADDED_ROWS) {
             // SAFETY: the host has checked that there is a size for each segment.
             let size = unsafe { Global::<u32>::new(params.size.address, params.size.len) }.load(segment);
@@ -211,6 +211,7 @@ impl<'p, K: Key> Segment<'p, K> {
     /// multi-dimensional array.
     #[inline(always)]
     pub fn along_axis(self, axis: AxisStrides) -> Self {
+        // If no dimension follows the axis, the segments are ordinary rows, whose start is already correct.
         if axis.inner_size <= 1 {
             return self;
         }
@@ -290,7 +291,8 @@ impl<'p, K: Key> Segment<'p, K> {
         self.output_len
     }
 
-    /// Returns the number of items to select: the smaller of `k` and the segment's length.
+    /// Returns the number of items to select: the smaller of the [output length](Self::output_len), which is
+    /// normally `k`, and the segment's length.
     #[inline(always)]
     pub fn selected_count(&self) -> u32 {
         sanitize::selected_count(self.output_len, self.range.len)
@@ -314,7 +316,8 @@ impl<'p, K: Key> Segment<'p, K> {
         self.params.keys_in.wrapping_add(self.range.first.wrapping_mul(K::BYTES.into()))
     }
 
-    /// Returns the segment's keys as an array. The segment must be [contiguous](Self::is_contiguous).
+    /// Returns the segment's keys as an array, without applying any options. The segment must be
+    /// [contiguous](Self::is_contiguous).
     #[inline(always)]
     pub fn keys(&self) -> Global<K> {
         self.keys.slice(self.range.first, self.range.len.into())

@@ -40,6 +40,8 @@ pub fn lane<const LANES: u32>() -> u32 {
 /// All 32 lanes must call this function together.
 #[inline(always)]
 pub unsafe fn exclusive_sum<const LANES: u32>(value: u32) -> (u32, u32) {
+    // Before each step, `total` is the sum over this lane's aligned run of `2^step` lanes. The step joins two
+    // such runs, and the lanes of the upper run add the lower run's total to their prefix.
     let (mut exclusive, mut total) = (0, value);
     for step in 0..LANES.ilog2() {
         // SAFETY: the caller guarantees that all 32 lanes are here, and the trip count is a constant.

@@ -5,7 +5,8 @@
 //! larger indices.
 //!
 //! No two items are equal in this order. A segment of equal keys is therefore no harder to select from than
-//! any other, and the selected set is deterministic.
+//! any other, and the selected set is deterministic. A kernel may ignore the preference unless it
+//! [matters](TiePreference::matters) for the call.
 
 use crate::arch::{thread, warp};
 use cluster_topk_abi::params::Flags;
@@ -84,8 +85,8 @@ impl TiePreference {
     /// `keys_per_vector` keys, and vector 0 starts at index `head_len`, after the keys that precede the first
     /// aligned address.
     ///
-    /// Returns `(first, count)`. Vector `v` contains such a key if `v.wrapping_sub(first) < count`. The range
-    /// may extend past the segment's last vector.
+    /// Returns `(first, count)`. Vector `v` contains such a key if and only if
+    /// `v.wrapping_sub(first) < count`. The range may extend past the segment's last vector.
     #[inline(always)]
     pub fn vectors_within(self, max_preference: u32, head_len: u32, keys_per_vector: u32) -> (u32, u32) {
         if self.is_reversed {
@@ -101,14 +102,15 @@ impl TiePreference {
         }
     }
 
-    /// Returns the bitmask of the lanes whose key is preferred to this lane's key, if the lanes of the warp
-    /// hold 32 equal keys with consecutive indices.
+    /// Returns the bitmask of the lanes whose key is preferred to this lane's key, assuming that the lanes
+    /// hold equal keys whose indices increase with the lane.
     pub fn preferred_lanes(self) -> u32 {
         let below = warp::lanes_below();
         if self.is_reversed { !below & !1u32.wrapping_shl(thread::lane()) } else { below }
     }
 
-    /// Returns the largest preference value of any item.
+    /// Returns the largest preference value in the segment, which equals its last index. For
+    /// [`SMALLER_INDEX`](Self::SMALLER_INDEX), the result is larger than any real preference.
     #[inline(always)]
     pub fn max_value(self) -> u32 {
         self.last_index

@@ -10,7 +10,8 @@ use crate::arch::Vec16;
 use crate::arch::float::f16_to_f32;
 use crate::arch::global::Global;
 
-/// Returns the number of keys between the previous 16-byte boundary and the row that starts at `address`.
+/// Returns the number of keys that precede the row at `address` in its first aligned vector. The result is 0
+/// if the row is aligned.
 #[inline(always)]
 pub fn head_len<K: Key>(address: u64) -> u32 {
     address as u32 % 16 / K::BYTES
@@ -34,8 +35,8 @@ pub fn left_aligned_bits<K: Key>(key: K) -> u32 {
     (key.widen() as u32) << (32 - 8 * K::BYTES)
 }
 
-/// Extracts a key from `word`, and returns it in the highest bits. For 16-bit keys, an even `i` selects the
-/// low half of the word, and an odd `i` the high half.
+/// Extracts key `i` of a vector from `word`, the word that contains it, and returns it in the highest bits.
+/// For 16-bit keys, an even `i` selects the low half of the word, and an odd `i` the high half.
 #[inline(always)]
 pub fn key_bits_in_word<K: Key>(word: u32, i: usize) -> u32 {
     match (K::BYTES, i % 2) {

@@ -14,10 +14,12 @@ const MAX_EXTRA_LANES: u32 = 8;
 
 /// Finds a bound that the `value` of at least `k` lanes passes, and returns `(bound, best_value_is_tied)`.
 ///
-/// The bound is normally the k-th best distinct value, and `best_value_is_tied` is then false. If there are
-/// fewer than `k` distinct values, or if duplicates let too many lanes pass, the bound is instead the k-th
-/// best value, counting duplicates. In that case, `best_value_is_tied` says whether `k` or more lanes have
-/// the best value of the warp.
+/// The first guess is the k-th best distinct value, or any of the values if fewer than `k` are distinct. It
+/// is normally returned with `best_value_is_tied` set to false.
+///
+/// The guess is rejected if it is `W::WORST`, if fewer than `k` lanes pass it, or if more than
+/// `k + MAX_EXTRA_LANES` do. The bound is then the k-th best value, counting duplicates, and
+/// `best_value_is_tied` says whether `k` or more lanes have the best value of the warp.
 ///
 /// # Safety
 ///
@@ -39,8 +41,8 @@ pub(crate) unsafe fn kth_distinct_bound<W: OrderedKey>(value: W, k: u32) -> (W, 
     if passing_count.wrapping_sub(k) <= MAX_EXTRA_LANES && kth != W::WORST {
         return (kth, false);
     }
-    // Each step removed all copies of a value, so either there were fewer than `k` distinct values, or there
-    // were many duplicates. Try the values again, best first, and count the lanes that pass each one. The
+    // Each step removed all copies of a value, so the guess can fail if there are many duplicates or fewer
+    // than `k` distinct values. Try the values again, best first, and count the lanes that pass each one. The
     // loop ends, because all lanes pass the worst value, which is also the value of lanes without a key.
     remaining = value;
     let mut is_first_value = true;

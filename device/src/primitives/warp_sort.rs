@@ -139,6 +139,7 @@ unsafe fn compare_swap_lanes<T: WarpSortItem, const N: usize>(
     let is_low = thread::lane() & top_bit == 0;
     for item in items {
         let other = item.shuffle_xor(xor_mask);
+        // The lower lane takes the other item if it is smaller, and the higher lane if it is not.
         if (other < *item) == is_low {
             *item = other;
         }

@@ -1,5 +1,5 @@
-//! Selects the k best keys of a segment that a warp holds in registers, and assigns each of them an *offset*,
-//! which is its position in the output row.
+//! Selects the k best of the keys that a warp holds in registers, and assigns each of them an *offset*, which
+//! is its position in the output row.
 
 use super::ordered_key::OrderedKey;
 use super::ties::TiePreference;
@@ -8,7 +8,8 @@ use crate::arch::thread::WARP_SIZE;
 use crate::arch::warp;
 
 /// One lane's part of a segment that a warp holds in registers, as ordered keys. Item `i` of lane `l` is key
-/// `32 * i + l` of the segment.
+/// `32 * i + l` of the segment. A list of candidates can take the place of the segment, with each candidate's
+/// slot as its index.
 pub(crate) struct WarpTile<W, const ITEMS: usize> {
     /// The ordered keys. An item past the end of the segment must be at least as bad as every real key,
     /// because the search for the k-th key counts all items.
@@ -18,6 +19,7 @@ pub(crate) struct WarpTile<W, const ITEMS: usize> {
 }
 
 impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
+    /// Returns whether this lane's `item` is a key of the segment, rather than padding.
     #[inline(always)]
     pub(crate) fn is_in_bounds(&self, item: usize) -> bool {
         item as u32 * WARP_SIZE < self.remaining
@@ -26,11 +28,12 @@ impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
     /// Calls `assign(item, offset)` for each of this lane's items that is among the `k` best. `bound` is an
     /// ordered key that is no better than the k-th key, and the search starts from it.
     ///
-    /// The items that are better than the k-th key get the first output offsets, and the selected ties get
-    /// the remaining ones. A *tie* is an item that equals the k-th key. Within each of the two sets, the
-    /// offsets follow the order of the indices.
+    /// The search finds a *threshold*. This is the k-th key, or a worse value that still separates the `k`
+    /// best keys from the others. The items that are better than the threshold get the first output offsets.
+    /// The selected *ties*, which here are the items that equal the threshold, get the remaining ones. Within
+    /// each of the two sets, the offsets follow the order of the indices.
     ///
-    /// If smaller indices are preferred and some ties are not selected, returns the k-th key. Otherwise
+    /// If smaller indices are preferred and some ties are not selected, returns the threshold. Otherwise
     /// returns `None`.
     ///
     /// # Safety
@@ -46,8 +49,8 @@ impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
         mut assign: impl FnMut(usize, u32),
     ) -> Option<W> {
         let mut better_count = self.count_better(bound);
-        let mut kth = bound;
-        // If at most `k` keys are better than the bound, the bound can serve as the k-th key. This happens
+        let mut threshold = bound;
+        // If at most `k` keys are better than the bound, the bound can serve as the threshold. This happens
         // when many keys are equal.
         if better_count > k {
             let mut min_key = bound;
@@ -57,8 +60,8 @@ impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
             // SAFETY: `better_count` is the same in all lanes, so the branch is uniform.
             let min_key = unsafe { min_key.warp_min() };
             // With a slack of 0, the result is the k-th key, or a value that exactly `k` keys pass.
-            kth = bisect_for_bound(&self.keys, min_key, bound, k, 0);
-            better_count = self.count_better(kth);
+            threshold = bisect_for_bound(&self.keys, min_key, bound, k, 0);
+            better_count = self.count_better(threshold);
         }
         let selected_tie_count = k.wrapping_sub(better_count);
         // Ties are numbered in index order, and the first selected tie has number 0. If larger indices are
@@ -68,7 +71,7 @@ impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
         if preference.is_reversed() {
             let mut lane_tie_count = 0;
             for (item, &ordered) in self.keys.iter().enumerate() {
-                lane_tie_count += u32::from(self.is_in_bounds(item) && ordered == kth);
+                lane_tie_count += u32::from(self.is_in_bounds(item) && ordered == threshold);
             }
             next_tie_number =
                 selected_tie_count.wrapping_sub(warp::reduce_add(warp::FULL_MASK, lane_tie_count));
@@ -77,20 +80,20 @@ impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
         for (item, &ordered) in self.keys.iter().enumerate() {
             let is_valid = self.is_in_bounds(item);
             // SAFETY: the trip count is a constant, so all lanes are here.
-            let better_lanes = unsafe { warp::ballot(warp::FULL_MASK, is_valid && ordered < kth) };
-            let tie_lanes = warp::ballot(warp::FULL_MASK, is_valid && ordered == kth);
+            let better_lanes = unsafe { warp::ballot(warp::FULL_MASK, is_valid && ordered < threshold) };
+            let tie_lanes = warp::ballot(warp::FULL_MASK, is_valid && ordered == threshold);
             let lanes_below = warp::lanes_below();
-            if is_valid && ordered < kth {
+            if is_valid && ordered < threshold {
                 assign(item, next_better_offset + (better_lanes & lanes_below).count_ones());
             }
             let tie_number = next_tie_number.wrapping_add((tie_lanes & lanes_below).count_ones());
-            if is_valid && ordered == kth && tie_number < selected_tie_count {
+            if is_valid && ordered == threshold && tie_number < selected_tie_count {
                 assign(item, better_count.wrapping_add(tie_number));
             }
             next_better_offset += better_lanes.count_ones();
             next_tie_number = next_tie_number.wrapping_add(tie_lanes.count_ones());
         }
-        (next_tie_number != selected_tie_count).then_some(kth)
+        (next_tie_number != selected_tie_count).then_some(threshold)
     }
 
     /// Returns the number of keys in the whole warp that are better than `ordered`.

@@ -29,8 +29,8 @@ impl<W: OrderedKey, const ITEMS: usize> InterpolationSorter<W, ITEMS> {
     #[inline(always)]
     pub fn rank_of(&self, ordered: W, index: u32) -> u32 {
         let item = ordered.with_index(index);
-        // The list is sorted except within each bucket, so a binary search ends in the item's bucket or just
-        // past its end.
+        // The list is sorted except within each bucket, so this binary search ends with `low` in the bucket
+        // where the item belongs, or at the first position after that bucket.
         let (mut low, mut high) = (0, self.fine.kept_count() - 1);
         while low < high {
             let middle = (low + high) / 2;
@@ -41,13 +41,13 @@ impl<W: OrderedKey, const ITEMS: usize> InterpolationSorter<W, ITEMS> {
         self.rank_within(BucketExtent { start, len: last_extent.start + last_extent.len - start }, item)
     }
 
-    /// Returns the rank of `item`. The given range of the list must consist of whole buckets, and must be the
-    /// range in which `item` belongs.
+    /// Returns the rank of `item`. The positions `start..start + len` of the list must consist of whole
+    /// buckets. All items before them must precede `item`, and no item after them may.
     #[inline(always)]
     fn rank_within(&self, BucketExtent { start, len }: BucketExtent, item: W::Item) -> u32 {
         let (mut rank, mut next, end) = (start, start, start + len);
         loop {
-            // The items past the end of the extent are worse than `item`, so comparing with them is harmless.
+            // This loop may read past `end`. No item there precedes `item`, so the rank is not affected.
             for i in 0..InterpolationSortLayout::ITEMS_PER_COMPARE_STEP {
                 rank += u32::from(self.list.item(next + i) < item);
             }

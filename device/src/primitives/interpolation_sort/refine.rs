@@ -1,9 +1,9 @@
-//! The refinement step of the interpolation sort, which spreads the items of overfull buckets over several
-//! buckets.
+//! The refinement step of the interpolation sort, which spreads the items of each *overfull* bucket of the
+//! fine histogram (one with more than 32 items) over several buckets.
 //!
 //! Each overfull bucket needs its own [scale](InterpolationScale), which interpolates between the bucket's
 //! smallest and largest item. To find a slot for that scale, the list is divided into *chunks* of 32
-//! positions. An overfull bucket has more than 32 items, so at most one such bucket starts in each chunk. Its
+//! positions. An overfull bucket is longer than a chunk, so at most one such bucket starts in each chunk. Its
 //! scale is stored in the slot with the number of that chunk. A slot has four words, in the memory of the
 //! coarse histogram, which is free by then.
 
@@ -17,9 +17,9 @@ use crate::primitives::{strided, warps_per_block};
 /// The maximum number of refinement rounds.
 ///
 /// For a bucket with at least 512 items, a round usually narrows the range of the items by at least 7 bits,
-/// and an item has at most 96 bits. The limit also ends the loop if some items are identical, which can
-/// happen if the keys changed during the selection. Buckets that remain overfull are still ranked correctly,
-/// only more slowly.
+/// so 14 rounds cover the 96 bits of a 64-bit key and its index. The limit also ends the loop if some items
+/// are identical, which can happen if the keys changed during the selection. Buckets that remain overfull are
+/// still ranked correctly, only more slowly.
 const MAX_ROUNDS: u32 = 14;
 
 /// After the first round, another round runs only if a bucket has more than this many items.
@@ -31,11 +31,12 @@ const STILL_OVERFULL_THRESHOLD: u32 = 2 * OVERFULL_THRESHOLD;
 
 impl<W: OrderedKey, const ITEMS: usize> InterpolationSorter<W, ITEMS> {
     /// Redistributes the items in the list until no bucket, up to the one with the `k`-th item, has more than
-    /// [`STILL_OVERFULL_THRESHOLD`] items. Stops after at most [`MAX_ROUNDS`] rounds.
+    /// [`STILL_OVERFULL_THRESHOLD`] items. Runs at least one round, and at most [`MAX_ROUNDS`].
     ///
     /// # Safety
     ///
-    /// All threads of the block must call this function together, after [`store_items`](Self::store_items).
+    /// All threads of the block must call this function together, with the same `k`, after
+    /// [`store_items`](Self::store_items).
     #[inline(always)]
     pub(super) unsafe fn refine(&self, k: u32) {
         let mut remaining_rounds = MAX_ROUNDS;
@@ -43,6 +44,8 @@ impl<W: OrderedKey, const ITEMS: usize> InterpolationSorter<W, ITEMS> {
             let count = self.fine.kept_count();
             self.store_overfull_scales(count);
             block::sync();
+            // Each placement starts as an item's new fine bucket. `assign_positions` adds the item's new
+            // position in the list.
             let mut placements = [0; ITEMS];
             if Self::thread_has_items(count) {
                 placements = core::array::from_fn(|i| self.refined_bucket(Self::position(i).min(count - 1)));

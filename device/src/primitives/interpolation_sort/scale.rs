@@ -23,6 +23,7 @@ impl<W: OrderedKey> InterpolationScale<W> {
     /// `first_index..=last_index`.
     #[inline(always)]
     pub(super) fn new((min_key, max_key): (W, W), (first_index, last_index): (u32, u32)) -> Self {
+        // The `| 1` limits the result to 31, which is a valid shift even if all indices are equal.
         let index_leading_zeros = (last_index.wrapping_sub(first_index) | 1).leading_zeros();
         Self {
             min_key,

@@ -12,7 +12,8 @@
 //!    its end. If the call wants all NaNs at one end, a constant is added, so that the NaNs of one sign wrap
 //!    around. This constant is the *NaN shift*. The result is the key's value in the *total order*, in which
 //!    −0.0 and +0.0 are adjacent but distinct.
-//! 4. To make the two zeros equal, 1 is subtracted from every value above that of the earlier zero.
+//! 4. To make the two zeros equal, 1 is subtracted from every value above that of the zero that comes first
+//!    in the total order.
 //!
 //! A key can be recovered from its ordered key, except for the sign of a zero.
 
@@ -105,6 +106,7 @@ macro_rules! impl_ordered_key {
             #[inline(always)]
             fn apply_order_masks(self, sign_position: u32, m1: Self, m2: Self, direction: Self) -> Self {
                 const TOP: u32 = $t::BITS - 1;
+                // All ones if the key's sign bit is set, and otherwise 0.
                 let sign_fill = (self.wrapping_shl(TOP - sign_position) as $signed).wrapping_shr(TOP) as $t;
                 self ^ (sign_fill & (m1 & !m2)) ^ (m2 ^ direction)
             }
@@ -183,7 +185,8 @@ macro_rules! impl_key {
 // Each entry is `key type, its signed counterpart => ordered key type, its signed counterpart`.
 impl_key!(u8, i8 => u32, i32; u16, i16 => u32, i32; u32, i32 => u32, i32; u64, i64 => u64, i64);
 
-/// Returns `key` unchanged, but hides that fact from the optimiser. See [`opaque`].
+/// Returns `key` unchanged, but hides that fact from the optimiser (see [`opaque`]). For a 64-bit key, only
+/// the high half is hidden.
 #[inline(always)]
 fn opaque_key<K: Scalar>(key: K) -> K {
     let (low, high) = (key.widen() as u32, (key.widen() >> 32) as u32);
@@ -280,8 +283,8 @@ impl<K: Key> KeyOrder<K> {
         self.merge_zeros(self.total_order(key))
     }
 
-    /// Returns the ordered keys of `keys`. This takes one to three instructions per key, whereas
-    /// [`ordered`](Self::ordered) takes five.
+    /// Returns the ordered keys of `keys`. Without a NaN shift, this takes one to three instructions per key,
+    /// whereas [`ordered`](Self::ordered) takes five.
     #[inline(always)]
     pub fn ordered_array<const N: usize>(self, keys: &[K; N]) -> [K::Ordered; N] {
         #[inline(always)]
@@ -301,7 +304,8 @@ impl<K: Key> KeyOrder<K> {
         let mut ordered = if self.direction_mask == K::ZERO {
             map_keys(keys, |key| {
                 // Without `opaque_key`, the compiler hoists the operations that both directions share above
-                // the branch, where they need twice as many registers.
+                // the branch, where they need twice as many registers. `opaque_key` is applied only to arrays
+                // of 64 or more keys.
                 let key = if const { N >= 64 } { opaque_key(key) } else { key };
                 // The ordered key of both zeros is 2^(width − 1) − 1, which is 1 less than `float_ascending`
                 // gives them.
@@ -402,6 +406,8 @@ impl<K: Key> KeyOrder<K> {
         let (min_flipped, max_flipped) = (min_flipped.shr(padding_bits), max_flipped.shr(padding_bits));
         // All bits except the sign for floats, and 0 for integers.
         let magnitude_mask = K::Ordered::truncate(self.masks.m1.widen() & !self.masks.m2.widen());
+        // After the XOR, a float of the better sign has its top bit clear, so it is at most `magnitude_mask`.
+        // For a float of the other sign, flipping the magnitude restores the order.
         let has_better_sign =
             K::BYTES == 1 || magnitude_mask == K::Ordered::BEST || min_flipped <= magnitude_mask;
         self.merge_zeros(if has_better_sign { min_flipped } else { max_flipped ^ magnitude_mask })
@@ -440,8 +446,8 @@ impl<K: Key> KeyOrder<K> {
         max_ordered.saturating_add(K::Ordered::from_shifted(u32::from(max_ordered >= self.ordered_zero()), 0))
     }
 
-    /// Returns the largest value in the total order whose ordered key is less than `ordered`. The result
-    /// wraps around if there is no such value.
+    /// Returns the largest value in the total order whose ordered key is less than `ordered`. If `ordered` is
+    /// [`OrderedKey::BEST`], there is no such value, and the result wraps around to [`OrderedKey::WORST`].
     #[inline(always)]
     pub fn total_order_limit_below(self, ordered: K::Ordered) -> K::Ordered {
         self.total_order_limit(ordered.wrapping_sub(K::Ordered::from_shifted(1, 0)))
@@ -456,8 +462,8 @@ impl<K: Key> KeyOrder<K> {
         self.unshifted_key_limit(self.undo_nan_shift(limit.min(K::ONES.zero_extended())))
     }
 
-    /// Identifies the keys for which the test `limit` gives the wrong answer if the order has a NaN shift.
-    /// Returns `(correction_limit, is_inverted)`.
+    /// Identifies the keys for which `limit`, a result of [`key_limit`](Self::key_limit), gives the wrong
+    /// answer if the order has a NaN shift. Returns `(correction_limit, is_inverted)`.
     ///
     /// A limit *admits* the keys that are within it. If `is_inverted` is false, the answer is wrong for the
     /// keys that `correction_limit` admits. If it is true, the answer is wrong for all other keys.

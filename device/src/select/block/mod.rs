@@ -6,7 +6,8 @@
 //! 2. *Narrow.* Radix passes find the k-th key. Each pass builds a histogram over the interval that contains
 //!    the k-th key, rather than over a fixed digit, and narrows the interval to one bucket. The passes end
 //!    when all keys in the interval are selected, or all are equal. If few keys pass the bound, the passes
-//!    read only those keys, from a buffer in shared memory.
+//!    read only those keys, from the *staging area*: a region of shared memory to which each thread copies
+//!    them.
 //! 3. *Assign offsets.* One prefix sum over the threads' counts gives each selected item its output offset.
 //! 4. *Write.* Each thread stores the indices of its selected items at their offsets in shared memory. A
 //!    single loop over the offsets then writes the items to the output row.
@@ -14,8 +15,9 @@
 //! The keys that pass the bound are the *candidates*. If there are very few candidates, a shortcut replaces
 //! steps 2 to 4. For k up to 128, one warp selects from up to 256 candidates (see `stages::candidates`). The
 //! limit is 96 candidates in the kernels for calls with few segments, which give each segment more threads.
-//! For larger k, the whole block selects from up to 512 candidates (see `write_best`), unless the output is
-//! sorted and the call prefers larger indices.
+//! For larger k, the whole block selects from up to 512 candidates (see `write_best`). Only some kernels have
+//! this second shortcut (see `BlockTile::MAX_BLOCK_CANDIDATES`), and they skip it if the output is sorted and
+//! the call prefers larger indices.
 //!
 //! If the call asks for a deterministic set or for sorted output, ties are broken by index. The module
 //! `write_sorted` sorts the output in shared memory. If the keys do not fit there along with the indices, a
@@ -45,8 +47,9 @@ use cluster_topk_abi::policy::BlockMemory;
 use tile::{BlockTile, PartitionedItems};
 use write_sorted::write_selected_sorted;
 
-/// The candidate buffer is used only if the delegates that pass the bound would fill at most this many
-/// sixteenths of it. The remaining space is a margin, because somewhat more keys than delegates pass.
+/// The candidate buffer, from which the shortcut for few candidates selects, is used only if the delegates
+/// that pass the bound would fill at most this many sixteenths of it. The remaining space is a margin,
+/// because somewhat more keys than delegates pass.
 const MAX_DELEGATE_SIXTEENTHS: u32 = 13;
 
 /// The block kernel's entry point. Each block selects from the segment whose index equals its block index.
@@ -99,7 +102,8 @@ pub(super) unsafe fn select<K: Key, const ITEMS: usize, const GROUPS: usize, con
     let prefers_larger = params.flags.contains(Flags::PREFER_LARGER_INDEX);
     let selected_indices = Shared::<u16>::carve(memory.selected_indices, k);
     let shared_state = SharedSegmentState::<K>::carve();
-    // Without a list of indices, all keys are written in their original order.
+    // If all keys are selected and the output is unsorted, no list of indices is needed: the keys are written
+    // in their original order.
     let has_index_list = needs_selection || is_sorted;
     if has_index_list {
         let key_order = KeyOrder::from_params(params);
@@ -248,7 +252,8 @@ impl<K: Key> SharedSegmentState<K> {
         }
     }
 
-    /// Makes thread 0 store `segment` and `key_order`. Any thread can load them after the next barrier.
+    /// Stores `segment` and `key_order` if this is thread 0. Any thread can load them after the next block
+    /// barrier.
     #[inline(always)]
     fn store(self, segment: &Segment<'_, K>, key_order: KeyOrder<K>) {
         if thread::index() == 0 {

@@ -1,6 +1,6 @@
 //! One radix pass of a thread block, which builds a histogram in shared memory and finds the bucket that
-//! holds the k-th key. A pass calls `clear`, then counts each key after a barrier, and ends with
-//! `find_kth_bucket`.
+//! holds the k-th key. All threads call `clear`, wait at a block barrier, count their keys with `count_key`,
+//! and then call `find_kth_bucket`.
 
 use crate::arch::shared::Shared;
 use crate::arch::{block, thread};
@@ -39,7 +39,8 @@ impl<const THREADS: u32> BlockRadixPass<THREADS> {
 
     /// Like [`count_key`](Self::count_key), but without a branch. `ordered` must be at least `min`, the start
     /// of the first bucket. A key past the last bucket is counted in a *discard bucket*, whose count is
-    /// ignored. The histogram must be followed by 32 discard buckets, one for each lane.
+    /// ignored. The histogram must be followed by 32 discard buckets. Keys far past the end go to the discard
+    /// bucket of the lane, so that the lanes do not contend.
     #[inline(always)]
     pub(super) fn count_key_branchless<W: OrderedKey>(&self, ordered: W, min: W, shift: u32) {
         // With a shift of 0, `from_shifted` only converts the number to the type `W`.

@@ -2,14 +2,14 @@
 //! them to the output row. The block kernel uses this file when k is so large that a single warp would be
 //! slower.
 //!
-//! For unsorted output, a histogram of the candidates finds the *boundary bucket*, which holds the k-th item.
-//! The candidates in better buckets are written immediately. One warp then ranks the few candidates in the
-//! boundary bucket, and writes the best of them.
+//! For unsorted output, radix passes over the candidates find the *boundary bucket* (called the splitter
+//! elsewhere), which holds the k-th item. The candidates in better buckets are written immediately. One warp
+//! then ranks the few candidates in the boundary bucket, and writes the best of them.
 //!
-//! Sorted output goes through the [select stage](crate::stages::select) instead. Unsorted output avoids the
-//! select stage for two reasons. First, the stage executes more instructions than the steps above. Second,
-//! the stage gives up if a bucket is too full, so the segment's keys would have to stay in registers for a
-//! fallback.
+//! Sorted output goes through the [select stage](crate::stages::select), a bucket sort, instead. Unsorted
+//! output avoids the select stage for two reasons. First, the stage executes more instructions than the steps
+//! above. Second, the stage gives up if a bucket is too full, so the segment's keys would have to stay in
+//! registers for a fallback.
 
 use super::pass::BlockRadixPass;
 use super::write_sorted::{BlockItemList, write_candidates_sorted};
@@ -106,7 +106,8 @@ impl<W: OrderedKey> CandidateBuffer<W> {
         let boundary = BoundaryBucket::carve(boundary_memory_offset);
         let flags = segment.flags();
         let preference = TiePreference::from_flags(flags, segment.len());
-        // `row` is a faster writer, which exists only if the call writes keys and 32-bit indices.
+        // `row` is a faster writer, which is `None` unless the call writes keys and 32-bit indices and has no
+        // options.
         let row = segment.key_index_row();
         let thread_index = thread::index();
         if thread_index < 2 {
@@ -128,9 +129,9 @@ impl<W: OrderedKey> CandidateBuffer<W> {
                 is_tie.then(|| preference.for_index(self.items.index(slot)))
             };
             let all_preferences = KeyInterval { min: 0, max: preference.max_value(), k: kth_interval.k };
-            let (interval, count) =
+            let (narrowed, tie_count) =
                 self.narrow_by_radix_passes(count, all_preferences, &pass, preference_if_tied);
-            (tie_interval, boundary_k, boundary_count) = (Some(interval), interval.k, count);
+            (tie_interval, boundary_k, boundary_count) = (Some(narrowed), narrowed.k, tie_count);
         }
         let selects_whole_boundary = boundary_count == boundary_k;
         for slot in strided(thread_index, count, THREADS) {

@@ -2,8 +2,9 @@
 //!
 //! The [select stage](crate::stages::select), which is a bucket sort, does the sorting, but it *declines*
 //! (gives up without writing anything) if too many items fall into one bucket. [`write_selected_sorted`] then
-//! tries again with separate buckets for the items that tie at the worst key. The last resort is a bitonic
-//! network.
+//! tries again with separate buckets for the items that share the worst selected key. If that attempt
+//! declines too, a bitonic network sorts the items. [`write_candidates_sorted`] makes no second attempt, and
+//! falls back to the network directly.
 
 use super::pass::BUCKETS;
 use crate::arch::shared::Shared;
@@ -66,8 +67,8 @@ pub(super) unsafe fn write_selected_sorted<K: Key, const THREADS: u32>(
     // index.
     let index_bits = segment.len().wrapping_sub(1).bit_length();
     let mut bucket_map = UniformBucketMap::for_key_order(min_key, max_key, key_order, index_bits, BUCKETS);
-    // Finding the low bits that all keys share takes a pass over all items. It is worthwhile only if the
-    // minimum and the maximum key agree in at least five low bits.
+    // Finding the low bits that all keys share takes a pass over all items. The keys cannot share more low
+    // bits than the minimum and the maximum do, so the pass runs only if those two share at least five.
     if min_key < max_key && max_key.wrapping_sub(min_key).low_u32().trailing_zeros() >= 5 {
         // SAFETY: the stage's list is free until the stage moves items there, and barriers separate the two
         // uses.

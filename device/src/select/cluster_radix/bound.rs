@@ -9,8 +9,9 @@
 //! because real keys are not evenly distributed.
 //!
 //! If only some of the keys are *resident* in shared memory, and they have enough delegates, the bound comes
-//! from those delegates alone. Such a bound is looser, but the other keys then need to be read only once,
-//! when the candidates are collected.
+//! from those delegates alone. (In a kernel that streams its keys, the keys that are loaded first count as
+//! resident here.) Such a bound is looser, but the other keys then need to be read only once, when the
+//! candidates are collected.
 
 use super::chunk_range::ChunkRange;
 use super::destination::Destination;
@@ -41,17 +42,19 @@ pub(super) struct InitialBound<W> {
 /// An estimate, based on the number of delegates, of how many keys pass the bound.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ExpectedFit {
-    /// Few enough keys to [rank](super::ranking) them all without a radix pass.
+    /// Few enough keys to [rank](super::ranking) them all without a radix pass. Only a kernel that sorts the
+    /// output reports this value.
     Rankable,
-    /// Few enough keys to fit in the candidate buffers.
+    /// Few enough keys to fit in the candidate buffers. This is also the value if there is no bound, and so
+    /// no estimate.
     Buffered,
     /// Too many keys for the candidate buffers.
     Overflow,
 }
 
 /// Returns the maximum number of delegates that may pass the bound for the kernel to try [`ranking`] all
-/// candidates without a radix pass. The limit is an estimate: slightly more keys than delegates pass, because
-/// several keys of one delegate's group can pass.
+/// candidates without a radix pass. The attempt can still fail, because several keys of one delegate's group
+/// can pass, so there are usually somewhat more candidates than delegates.
 #[inline(always)]
 fn max_rankable_delegates<K: Key, T: RadixTuning>(
     delegate_groups: DelegateGroups,
@@ -134,6 +137,7 @@ where
     if source != BoundSource::ResidentDelegates {
         range.for_each_nonresident_tile(&mut count_delegate);
     }
+    // The unaligned keys at the ends of the segment have no delegate, but one of them may be the best key.
     if let Some((key, _)) = range.edge_item() {
         min_key = min_key.min(range.key_order.total_order(key));
     }

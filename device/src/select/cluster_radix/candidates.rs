@@ -1,4 +1,5 @@
-//! The candidates: the keys of a block that pass the bound.
+//! The candidates: the keys of a block that pass the bound. The [search for large k](super::large_k) has no
+//! bound, so its candidates are the keys in the bucket of the k-th key.
 //!
 //! A block copies its candidates and their indices to the *candidate buffer* in shared memory. Later passes
 //! read this buffer instead of all keys. If a block has more candidates than its buffer can hold, that block
@@ -38,7 +39,8 @@ impl<'s, 'p, K: Key, T: RadixTuning> RadixCandidates<'s, 'p, K, T> {
     /// [`ChunkRange::for_each_tile`].
     #[inline(always)]
     pub(super) unsafe fn collect_within_bound(range: &'s ChunkRange<'p, K, T>, bound: K::Ordered) -> Self {
-        // `total_order` is a cheaper form of the ordered key, so convert the bound to that form.
+        // A key's value in the total order is cheaper to compute than its ordered key, so convert the bound
+        // to that order.
         let bound = range.key_order.total_order_limit(bound);
         let candidate_mask = |tile: &ThreadTile| {
             let mut mask = 0u32;
@@ -67,8 +69,8 @@ impl<'s, 'p, K: Key, T: RadixTuning> RadixCandidates<'s, 'p, K, T> {
         } else {
             range.for_each_resident_tile(0, range.resident_keys, &mut add_staged);
         }
-        // These keys are not in shared memory, so an unrolled loop tests each key's bit instead of reloading
-        // the candidates.
+        // The nonresident keys are not in shared memory, so an unrolled loop tests each key's bit instead of
+        // reloading the candidates.
         range.for_each_nonresident_tile(&mut |tile: ThreadTile| {
             let mask = candidate_mask(&tile);
             if mask != 0 {

@@ -1,9 +1,14 @@
 //! The portion of a segment that one block works on: a contiguous range of chunks and, at the ends of the
 //! segment, a few *edge keys*.
 //!
-//! A chunk is loaded by one bulk copy, so it starts and ends at an aligned address. The edge keys are the
-//! keys before the segment's first aligned address (the *head*) and after its last one (the *tail*). Each
-//! edge key is loaded once, by one thread. The loops over the keys are in [`sweep`](super::sweep).
+//! In a contiguous segment, a chunk is loaded by one bulk copy, so it starts and ends at an aligned address.
+//! The edge keys are the keys before the segment's first aligned address (the *head*) and after its last one
+//! (the *tail*). Each edge key is loaded once, by one thread. In a strided segment, the only edge keys are
+//! the last few, which do not fill a vector.
+//!
+//! A *stage* is a buffer for one chunk in shared memory. Either the first chunks stay in the stages, and
+//! their keys are *resident*, or all chunks are *streamed* through the stages, which then form a
+//! [*ring*](super::ring). A [*sweep*](super::sweep) is one loop of the block over its keys.
 
 use super::memory::RadixSharedMemory;
 use super::tile::ThreadTile;
@@ -83,8 +88,8 @@ impl<'p, K: Key, T: RadixTuning> ChunkRange<'p, K, T> {
         range
     }
 
-    /// Returns the segment, reloaded from shared memory. Call this only after the block barrier in
-    /// [`load::start`](super::load::start).
+    /// Returns the segment, reloaded from shared memory. Thread 0 must have stored it there before a block
+    /// barrier, as it does in [`load::start`](super::load::start).
     #[inline(always)]
     pub(super) fn segment(&self) -> Segment<'p, K> {
         self.base_segment.load_from_shared(self.memory.segment_words()).0
@@ -101,8 +106,9 @@ impl<'p, K: Key, T: RadixTuning> ChunkRange<'p, K, T> {
         self.resident_keys + self.nonresident_keys
     }
 
-    /// Returns a copy of this range whose fields have passed through [`opaque`]. The compiler therefore
-    /// cannot hoist values that are computed from them out of a loop.
+    /// Returns a copy of this range whose `first_index`, `nonresident_keys` and `memory` have passed through
+    /// [`opaque`]. The compiler therefore cannot hoist values that are computed from these fields out of a
+    /// loop.
     #[inline(always)]
     pub(super) fn opaque(&self) -> Self {
         Self {

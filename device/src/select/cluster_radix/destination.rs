@@ -1,6 +1,7 @@
 //! The destination of the selected items. Unsorted items go directly to the output row. If the output is
 //! sorted, they go to the *sort buffer*, in the shared memory of one block, the *leader*, which then sorts
-//! and writes them. The sort buffer follows the stages, which are the buffers that hold the block's keys.
+//! and writes them. (If [ranking](super::ranking) handles all candidates, it writes the sorted items itself.)
+//! The sort buffer follows the stages, which are the buffers that hold the block's keys.
 
 use super::group::RadixGroup;
 use super::memory::RadixSharedMemory;
@@ -23,8 +24,8 @@ pub(super) struct Destination<K, T> {
     buffer_offset: u32,
     /// The byte offset in shared memory of the items, which are one of the sort buffer's arrays.
     items_offset: u32,
-    /// The number of items that the sort buffer receives, or 0 if the output is not sorted. It never exceeds
-    /// the number for which the launch provides memory.
+    /// The number of items that the sort buffer receives, or 0 if this kernel does not sort the output. It
+    /// never exceeds the number for which the launch provides memory.
     sort_capacity: u32,
     marker: core::marker::PhantomData<(K, T)>,
 }
@@ -61,8 +62,9 @@ impl<K: Key, T: RadixTuning> Destination<K, T> {
         BucketSortLayout::new(const { T::POLICY.sort_policy() }, <K::Ordered as Scalar>::BYTES, item_count)
     }
 
-    /// Stores a selected item at `offset` in the leader's sort buffer if the output is sorted, and in the
-    /// output row otherwise. Any thread may call this, but only one thread may write to each offset.
+    /// Stores a selected item at `offset` in the leader's sort buffer if this kernel
+    /// [sorts the output](Self::sorts_output), and in the output row otherwise. Any thread may call this, but
+    /// only one thread may write to each offset.
     #[inline(always)]
     pub(super) fn store(
         &self,

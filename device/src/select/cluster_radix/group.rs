@@ -101,15 +101,16 @@ impl<K: Key, T: RadixTuning> RadixGroup<K, T> {
         }
     }
 
-    /// Loads element 0 of the leader's copy of `words`. Call this only after the radix pass that wrote the
-    /// value, and before the group barrier of the [scatter](super::scatter).
+    /// Loads element 0 of the leader's copy of `words`. A group barrier, such as those of a radix pass, must
+    /// have followed the leader's store. The leader may exit after the group barrier of the final
+    /// [scatter](super::scatter), so call this before that barrier.
     #[inline(always)]
     pub(super) fn load_from_leader<W: Scalar>(&self, words: Shared<W>) -> W {
         if self.is_single_block() {
             return words.load(0);
         }
-        // SAFETY: the leader has started, because the pass ended with a group barrier. It does not exit until
-        // all blocks have arrived at the scatter's barrier.
+        // SAFETY: the leader has started, because a group barrier has followed its store. It does not exit
+        // until all blocks have arrived at the final scatter's barrier.
         unsafe { words.map_to_rank(self.leader_rank()) }.load(0)
     }
 
@@ -130,8 +131,9 @@ impl<K: Key, T: RadixTuning> RadixGroup<K, T> {
         count > self.width.wrapping_mul(T::POLICY.list_capacity)
     }
 
-    /// Returns the number of this block's *ties*, which are its keys in the bucket that the latest pass
-    /// found. `ties_before` is the number of ties that belong to earlier blocks in scan order.
+    /// Returns the number of this block's keys in the bucket that the latest pass found. The name calls them
+    /// *ties*, but they need not be equal if the whole bucket is selected. `ties_before` is the number of
+    /// ties that belong to earlier blocks in scan order.
     #[inline(always)]
     pub(super) fn block_tie_count(&self, ties_before: u32) -> u32 {
         let state = self.memory.state;

@@ -1,6 +1,6 @@
 //! Histograms over all blocks of the group. Each block counts its keys in its own shared memory. The counts
 //! are then summed in the memory of one block, the *leader*, which finds the bucket that contains the k-th
-//! item.
+//! item. In this file, an *item* is whatever a pass counts, such as a key or a delegate.
 
 use super::group::RadixGroup;
 use super::memory::{RadixSharedMemory, state_word};
@@ -14,13 +14,14 @@ use crate::primitives::{HistogramBucket, block_exclusive_sum_no_total};
 /// How the histograms of all blocks are summed in the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum HistogramMerge {
-    /// Like [`Self::Push`], but first waits until all blocks have started. This is for the first pass, and
-    /// completes the cluster barrier at which the threads arrived in [`load::start`](super::load::start).
+    /// Like [`Self::Push`], but first waits until all blocks have started. This is for the group's first
+    /// merge, and completes the cluster barrier at which the threads arrived in
+    /// [`load::start`](super::load::start).
     PushAfterStart,
     /// Each block atomically adds its nonzero counts to the leader's histogram.
     Push,
     /// The leader loads the counts of all blocks. This is faster if most buckets are nonempty in every block.
-    /// Only the search for large k supports it.
+    /// Only the [search for large k](super::large_k) supports it.
     Pull,
 }
 
@@ -124,6 +125,7 @@ impl<K: Key, T: RadixTuning> RadixGroup<K, T> {
                 memory.min_key().store(0, min_key);
             }
         }
+        // The leader scans the merged counts, and every other block scans its own counts.
         // SAFETY: all threads of the block are here, and the scratch was last used before the group barrier.
         let mut count_before = unsafe { scan_buckets::<K, T>(memory.scan_scratch, counts) };
         // Thread 0 fences for its whole block, which has cleared its histogram. After the barrier, other
@@ -218,9 +220,9 @@ impl<K: Key, T: RadixTuning> RadixGroup<K, T> {
     ) -> bool {
         let mut has_stored = false;
         for (i, &count) in counts.0.iter().enumerate() {
-            if let Some(k) = selected_in_bucket(k, count_before, count) {
-                let outcome = counted.outcome(count_before, count, k);
-                let result = PassResult { bucket: first_bucket + i as u32, k, outcome };
+            if let Some(k_in_bucket) = selected_in_bucket(k, count_before, count) {
+                let outcome = counted.outcome(count_before, count, k_in_bucket);
+                let result = PassResult { bucket: first_bucket + i as u32, k: k_in_bucket, outcome };
                 self.memory.pass_result().store(0, result.pack());
                 self.memory.state.store(state_word::MERGED_BUCKET_COUNT, count);
                 has_stored = true;

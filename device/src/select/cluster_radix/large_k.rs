@@ -11,6 +11,9 @@
 //!    keys narrow the bucket first.
 //! 4. Later passes read only the buffer, and the remaining selected items are written from there
 //!    ([`ScatterRound::RemainingItems`]).
+//!
+//! If the search ends without needing the buffer, for example because the whole bucket is selected, a single
+//! sweep replaces steps 3 and 4, and writes all selected items ([`ScatterRound::AllItems`]).
 
 use super::candidates::RadixCandidates;
 use super::chunk_range::ChunkRange;
@@ -68,8 +71,8 @@ pub(super) unsafe fn select<K: Key, T>(
             // A pass over all keys fills most buckets in every block, so the leader loads the blocks' counts.
             // A pass over the buffer fills few, so the blocks add their counts to the leader's histogram.
             let merge = if is_buffered { HistogramMerge::Push } else { HistogramMerge::Pull };
-            // SAFETY: the interval, and therefore the control flow of this loop, is the same in the whole
-            // group.
+            // SAFETY: every pass returns the same interval in the whole group, so the control flow of this
+            // loop is the same too.
             (interval, outcome) =
                 unsafe { run_radix_pass(&candidates, group, interval, interval_kind, merge) };
             interval_kind = IntervalKind::Exact;
@@ -86,7 +89,9 @@ pub(super) unsafe fn select<K: Key, T>(
                     RadixPassOutcome::WholeBucketSelected => false,
                 };
         }
-        // All rounds share one call site, because `scatter` is large and always inlined.
+        // Every kind of `ScatterRound` goes through this one call, because `scatter` is large and always
+        // inlined. If the search is already finished at the early round, the next iteration skips the pass
+        // and only writes the remaining items.
         if is_search_finished || writes_early {
             let round = if writes_early {
                 ScatterRound::EarlyBetterKeys
@@ -129,8 +134,10 @@ enum IntervalKind {
 ///
 /// # Safety
 ///
-/// All threads of the group must call this together, with the same `interval`, `interval_kind` and `merge`. A
-/// block barrier must have followed the previous sweep over the keys.
+/// All threads of the group must call this together, with the same `interval_kind` and `merge`. An exact
+/// `interval` must be the same in all threads. An estimated one may differ between blocks except for its `k`,
+/// and the leader must have stored its own in `estimated_interval`. A block barrier must have followed the
+/// previous sweep over the keys.
 #[inline(always)]
 unsafe fn run_radix_pass<K: Key, T>(
     candidates: &RadixCandidates<'_, '_, K, T>,
@@ -150,6 +157,7 @@ where
         let ordered = range.key_order.ordered(key);
         let mut offset = ordered.wrapping_sub(interval.min);
         if is_estimated {
+            // Clamp the key to the interval, so that no key is discarded.
             offset = ordered.max(interval.min).wrapping_sub(interval.min).min(span);
         }
         if offset <= span {

@@ -22,18 +22,19 @@ pub(in crate::select) struct BlockBound<W> {
 impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32, const HAS_WHOLE_SM: bool>
     BlockTile<W, ITEMS, GROUPS, THREADS, HAS_WHOLE_SM>
 {
-    /// Returns a bound on the `k`-th key, from a histogram of the delegates. `worst_key` is the largest
+    /// Returns a bound on the `k`-th key, from a histogram of the delegates. `max_ordered` is the largest
     /// possible ordered key.
     ///
-    /// While more than `k + slack` delegates pass the bound, another pass subdivides the bucket of the `k`-th
-    /// delegate. A `slack` of `u32::MAX` asks for a single pass.
+    /// While more than `k + slack` delegates are within the bound, another radix pass subdivides the bucket
+    /// of the `k`-th delegate. A `slack` of `u32::MAX`, which the block kernel always uses, asks for a single
+    /// radix pass.
     ///
     /// # Safety
     ///
     /// All threads of the block must call this function together, with the same arguments. `k` must be at
     /// least 1, and less than the number of keys.
     #[inline(always)]
-    pub(in crate::select) unsafe fn find_bound(&self, k: u32, slack: u32, worst_key: W) -> BlockBound<W> {
+    pub(in crate::select) unsafe fn find_bound(&self, k: u32, slack: u32, max_ordered: W) -> BlockBound<W> {
         begin_stage!("bound");
         let pass = Self::radix_pass();
         let mut delegates = [W::WORST; GROUPS];
@@ -43,7 +44,7 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
             }
         }
         let (min, max) = self.delegate_range(&delegates, k);
-        let interval = KeyInterval { min, max: worst_key, k };
+        let interval = KeyInterval { min, max: max_ordered, k };
         // The delegates give a good bound only if there are at least 2k of them. A short segment cannot have
         // more delegates than keys.
         if k > self.len.min(GROUPS as u32 * THREADS) / 2 {
@@ -79,8 +80,9 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
             // The delegates that pass the new bound: all that are better than the bucket, and all in it.
             delegate_count = k.wrapping_sub(k_in_bucket).wrapping_add(bucket.count);
             if is_first_pass && delegate_interval.max == previous_max {
-                // The k-th delegate is in the last bucket, so at least half of the delegates are in that
-                // bucket or worse. Often they all equal `previous_max`, for example if most keys are masked.
+                // The k-th delegate is in the bucket at the end of the range. At least half of the delegates
+                // are therefore in that bucket or worse, because k is at most half of their number. Often
+                // they all equal `previous_max`, for example if most keys are masked.
                 let better_count = self.count_better(previous_max);
                 if better_count < k {
                     // Fewer than k keys are better than `previous_max`, so it is the k-th key.
@@ -112,8 +114,9 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
     ///
     /// # Safety
     ///
-    /// All threads of the block must call this function together. Barriers must separate the call from the
-    /// previous and from the next use of the radix pass's scratch memory.
+    /// All threads of the block must call this function together. The call overwrites the first word per warp
+    /// of the radix pass's scratch memory, so block barriers must separate it from the previous and from the
+    /// next use of those words. `find_kth_bucket` ends with such a barrier.
     #[inline(always)]
     unsafe fn count_better(&self, limit: W) -> u32 {
         let mut thread_count = 0;
@@ -124,8 +127,8 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         block_exclusive_sum::<THREADS>(Self::radix_pass().scratch, thread_count).1
     }
 
-    /// Returns the minimum and the maximum key for the histogram of the delegates. If there are at least `2k`
-    /// delegates, at least `k` of them are in this range.
+    /// Returns the minimum and the maximum key for the histogram of the delegates. The minimum is the best
+    /// key of the segment. If there are at least `2k` delegates, at least `k` of them are in this range.
     ///
     /// A narrower range has narrower buckets, and so gives a tighter bound. The range therefore ends at the
     /// worst delegate of a subset. For small `k`, the subset has the best delegate of each thread. For larger
@@ -134,7 +137,8 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
     ///
     /// # Safety
     ///
-    /// All threads of the block must call this function together.
+    /// All threads of the block must call this function together. The conditions of [`block_extremes`] apply
+    /// to the block's min/max scratch memory.
     #[inline(always)]
     unsafe fn delegate_range(&self, delegates: &[W; GROUPS], k: u32) -> (W, W) {
         let mut even_and_odd_best = [W::WORST; 2];

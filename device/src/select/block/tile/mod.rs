@@ -31,7 +31,7 @@ use cluster_topk_abi::policy::{BlockMemory, SelectMemory};
 ///
 /// Each thread divides its `ITEMS` keys into `GROUPS` groups: item `i` belongs to group `i % GROUPS`. The
 /// best key of a group is its *delegate*. `HAS_WHOLE_SM` says whether the block has all the shared memory of
-/// an SM to itself.
+/// an SM to itself. No kernel sets it.
 pub(in crate::select) struct BlockTile<
     W,
     const ITEMS: usize,
@@ -83,8 +83,9 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
     }
 
     /// Copies this thread's keys that pass `bound` to the staging area in shared memory. Returns `None`, in
-    /// all threads, if the keys are not expected to fit, or if the padding past the end of the segment could
-    /// pass the bound. `min_padding` is the smallest ordered key that the padding can have.
+    /// all threads, if the kernel has no staging area, if the keys are not expected to fit in it, or if the
+    /// padding past the end of the segment could pass the bound. `min_padding` is the smallest ordered key
+    /// that the padding can have.
     #[inline(always)]
     pub(in crate::select) fn stage_candidates(
         &self,
@@ -169,8 +170,9 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
     }
 
     /// Returns the shared memory with which the whole block selects from the candidates: a radix pass for
-    /// unsorted output, and the layout of the [select stage](crate::stages::select) for sorted output. Their
-    /// histogram and the stage's list overlay the staging area.
+    /// unsorted output, and the layout of the [select stage](crate::stages::select), a bucket sort, for
+    /// sorted output. Both use the same histogram. That histogram and the bucket sort's list overlay the
+    /// staging area.
     #[inline(always)]
     pub(super) fn candidate_select_memory() -> (BlockRadixPass<THREADS>, SelectMemory) {
         let memory = const { Self::memory_layout().candidate_pass_memory() };

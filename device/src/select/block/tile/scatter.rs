@@ -31,7 +31,8 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
     BlockTile<W, ITEMS, GROUPS, THREADS, HAS_WHOLE_SM>
 {
     /// Finds the block's `k` best keys, and returns those that this thread holds. The k-th key must be within
-    /// `bound`. If the call does not care which ties are selected, the result can include surplus ties, which
+    /// `bound`, and `staged` is this thread's result of [`stage_candidates`](Self::stage_candidates). If the
+    /// call does not care which ties are selected, the result can include surplus ties, which
     /// [`scatter`](Self::scatter) drops.
     ///
     /// # Safety
@@ -56,8 +57,8 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
     }
 
     /// Finds which of this thread's keys are better than `interval`, and which of them are in it. The
-    /// interval holds the `k`-th key. If `staged` is given, only the keys that it holds in shared memory are
-    /// read, instead of the whole tile.
+    /// interval holds the `k`-th key. If `staged` is given, it must include all of these keys, and the other
+    /// keys of the tile are not read.
     #[inline(always)]
     fn partition(
         &self,
@@ -101,15 +102,17 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
     #[inline(always)]
     unsafe fn choose_ties(tied: ItemSet, k: u32, flags: Flags) -> ItemSet {
         if TiePreference::matters(flags) {
+            // `preferred_ties` uses only the direction of the preference, so the tile's capacity can stand in
+            // for the segment's length.
             Self::preferred_ties(tied, k, TiePreference::from_flags(flags, const { ITEMS as u32 * THREADS }))
         } else {
             Self::spread_ties(tied, k)
         }
     }
 
-    /// Limits the number of ties that this thread keeps to slightly more than `k / THREADS`. If some warp
-    /// would then have less than its equal portion of the `k` ties that are needed, all threads keep all of
-    /// their ties instead.
+    /// Limits the number of ties that this thread keeps to about `1.25 × k / THREADS`, where `k` is the
+    /// number of ties that the block needs. If some warp would then keep fewer than `k` divided by the number
+    /// of warps, all threads keep all of their ties instead.
     ///
     /// The limit balances the work of [`scatter`](Self::scatter). Without the limit, the first threads would
     /// store all of their ties one after another while the other threads wait.
@@ -219,8 +222,8 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
     }
 }
 
-/// Stores the indices in the segment of this thread's `items` in consecutive slots of `list`, starting at
-/// `offset`. Stops at the end of the list.
+/// Converts each of this thread's `items` to the key's index in the segment, and stores these indices in
+/// consecutive slots of `list`, starting at `offset`. Stops at the end of the list.
 #[inline(always)]
 pub(in crate::select) fn store_item_indices<const THREADS: u32>(
     items: ItemSet,

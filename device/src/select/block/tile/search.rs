@@ -44,7 +44,7 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         let (mut interval, mut selects_whole_interval, mut all_staged_keys_fit, mut keys_in_interval) =
             (bound.interval, false, false, self.len);
         // A delegate is the best key of a small group of keys. Without ties, about k delegates pass the
-        // bound, and k is at most half of all delegates. If more than five eighths of all delegates pass,
+        // bound, and k is at most half of all delegates. If at least five eighths of all delegates pass,
         // there are probably many ties. The range excludes the count `u32::MAX`, which means "unknown".
         let mut keys_may_be_equal =
             (const { GROUPS as u32 * THREADS / 8 * 5 }..u32::MAX).contains(&bound.delegate_count);
@@ -80,7 +80,7 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
             interval =
                 interval.narrow_to_bucket(bucket.index, shift, interval.k.wrapping_sub(bucket.count_before));
             selects_whole_interval = bucket.count == interval.k;
-            // If all keys fell into the same bucket, they may be equal.
+            // If all keys of the previous interval fell into the same bucket, they may be equal.
             keys_may_be_equal = bucket.count == keys_in_interval;
             keys_in_interval = bucket.count;
         }
