@@ -11,7 +11,7 @@
 //! Here several segments share the cost of those steps.
 //!
 //! If the keys change while the kernel runs, the result is wrong, but no access is out of bounds, because the
-//! list depends only on the first load.
+//! list of indices depends only on the keys that step 1 has loaded.
 
 use crate::arch::global::Global;
 use crate::arch::shared::Shared;
@@ -69,9 +69,9 @@ pub unsafe fn run<K: Key<Ordered = u32>, const ITEMS: usize, const LANES: u32>(p
     unsafe { write::<K, LANES>(&segment, key_order, k, selected_indices, sort_items) };
 }
 
-/// One lane's portion of a segment's keys, which are numbered as the lane's *items* `0..ITEMS`. The segment's
-/// 16-byte vectors are assigned to the lanes of the subwarp round-robin, so each lane's items are in
-/// ascending order of index.
+/// One lane's portion of a segment's keys. As in CUB, these keys are called the lane's *items*, whether or
+/// not they are selected, and are numbered `0..ITEMS`. The segment's 16-byte vectors are assigned to the
+/// lanes of the subwarp round-robin, so each lane's items are in ascending order of index.
 struct SubwarpTile<K: Key, const ITEMS: usize, const LANES: u32> {
     /// The lane's ordered keys, padded with the worst possible key.
     ordered_keys: [K::Ordered; ITEMS],
@@ -113,6 +113,8 @@ impl<K: Key, const ITEMS: usize, const LANES: u32> SubwarpTile<K, ITEMS, LANES> 
         if warp::all(warp::FULL_MASK, has_whole_vectors) {
             let padding = Vec16::from_fn(|_| worst_key);
             // All loads are issued before the first vector is unpacked, so that they are in flight together.
+            // Only the first `ITEMS / K::PER_VEC16` vectors are used, but an array's length cannot be such an
+            // expression.
             let mut vectors = [padding; ITEMS];
             for (i, vector) in vectors[..ITEMS / K::PER_VEC16].iter_mut().enumerate() {
                 if i as u32 * Self::KEYS_PER_VECTOR < valid_count {
@@ -178,8 +180,9 @@ impl<K: Key, const ITEMS: usize, const LANES: u32> SubwarpTile<K, ITEMS, LANES> 
     /// must have enough ties between them to fill it.
     #[inline(always)]
     unsafe fn store_tie_indices(tie_mask: u32, preference: TiePreference, list: Shared<u32>) {
-        // If larger indices are preferred, items, lanes and indices are counted from the end of the tile.
-        // XORing an index with `mirror_mask` converts between the two ways of counting.
+        // If larger indices are preferred, items, lanes and indices are counted from the end of the tile. The
+        // tile's size is a power of two, so XORing an index with `mirror_mask` converts between the two ways
+        // of counting.
         let (mut tie_mask, mirror_mask) = if preference.is_reversed() {
             (tie_mask.reverse_bits() >> (32 - ITEMS), ITEMS as u32 * LANES - 1)
         } else {
@@ -235,7 +238,8 @@ unsafe fn write<K: Key, const LANES: u32>(
         // SAFETY: the flags are the same for all segments, so the branch is uniform across the warp.
         unsafe { warp::sync(warp::FULL_MASK) };
     }
-    // `row` is a faster writer, which exists only if the call writes keys and 32-bit indices.
+    // `row` is a faster writer, which exists only if the call writes keys and 32-bit indices, and the kernel
+    // has no options.
     let row = segment.key_index_row();
     for (i, &(index, key)) in items.iter().enumerate() {
         if slot_of(i) < k {

@@ -17,6 +17,7 @@ use crate::primitives::ordered_key::Key;
 use cluster_topk_abi::policy::InterpolationSortLayout;
 
 /// Returns the number of items that each thread of a sort kernel holds in registers, for keys of type `K`.
+/// The grid sort's second kernel uses [`SMALL_ITEMS_PER_THREAD`] instead.
 pub const fn items_per_thread<K: Key>() -> usize {
     InterpolationSortLayout::items_per_thread(<K::Ordered as Scalar>::BYTES) as usize
 }

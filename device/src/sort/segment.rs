@@ -68,7 +68,8 @@ pub unsafe fn run<K: Key, const ITEMS: usize>(params: &KernelParams) {
 }
 
 /// Loads the ordered keys at this thread's [positions](InterpolationSorter::position). Positions past the end
-/// of the segment repeat the thread's first key, so that they do not widen the range of the keys.
+/// of the segment repeat the thread's first key, so that they do not widen the range of the keys. A thread
+/// whose positions are all past the end gets only padding.
 ///
 /// # Safety
 ///
@@ -79,6 +80,7 @@ unsafe fn load_thread_keys<K: Key, const ITEMS: usize>(segment: &Segment<'_, K>)
     if warp_start >= segment.len() {
         return [K::Ordered::WORST; ITEMS];
     }
+    // View the keys from `warp_start` onwards as a segment of their own, so that the warp can load one tile.
     let range = SegmentRange {
         first: segment.range.element(warp_start),
         len: segment.remaining_from(warp_start),

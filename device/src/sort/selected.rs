@@ -41,8 +41,8 @@ impl<'p, K: Key> SortInput<'p, K> {
         self.segment.len().wrapping_sub(1)
     }
 
-    /// Returns the ordered keys and the indices of the items at `positions` in the workspace row. The loads
-    /// for all positions are in flight together.
+    /// Returns the ordered keys and the indices of the items at `positions` in the workspace row. Each
+    /// position must be below `count`. The loads for all positions are in flight together.
     #[inline(always)]
     pub(super) fn load<const N: usize>(&self, positions: [u32; N]) -> [(K::Ordered, u32); N] {
         // SAFETY: `new` has clamped `count` to the capacity of the row.

@@ -5,10 +5,10 @@
 //! 8-bit keys, 2 for 16-bit keys, and otherwise 1. These are SIMD lanes, not the lanes of a warp.
 //!
 //! A vector consists of four words. Consider the key in lane `l` of word `w` of the batch's vector `v`. Its
-//! bit is in the same lane `l` of the mask, `4 × v + w` bits below that lane's top bit. The reason for this
-//! layout is that a comparison of packed keys leaves its results in the top bit of each lane, so a single
-//! shift moves all results of a word into position. A lane of 8 bits has space for only two vectors, so 8-bit
-//! keys continue in a second mask word.
+//! bit is in the same lane `l` of the mask, `4 × v + w` bits below that lane's top bit. For a 64-bit key, `w`
+//! is the first of its two words. The reason for this layout is that a comparison of packed keys leaves its
+//! results in the top bit of each lane, so a single shift moves all results of a word into position. A lane
+//! of 8 bits has space for only two vectors, so 8-bit keys continue in a second mask word.
 //!
 //! A *vector mask* has the bits of a single vector, positioned as for `v` = 0.
 
@@ -63,6 +63,7 @@ pub fn within_limit<K: Key>(vector: Vec16, limit: KeyLimit<K>) -> u32 {
     if K::BYTES < 4 {
         let mut mask = 0;
         for (word, packed) in vector.0.into_iter().enumerate() {
+            // Each result is in the top bit of its SIMD lane, and belongs `word` bits below it.
             mask |= limit.admits_packed(packed) >> word;
         }
         mask

@@ -5,7 +5,8 @@
 //! and no block gets all of the best keys if they are adjacent, as they are in sorted input.
 //!
 //! The *edge keys* are the keys before the first 16-byte-aligned address and after the last whole vector. The
-//! block of rank 0 reads them one by one.
+//! block of rank 0 reads them one by one. If the segment is not contiguous, its vectors start at its first
+//! key, and are assembled from single loads.
 
 use super::batch_mask::{self, BatchMask};
 use super::{ItemSource, VECTORS_PER_BATCH};
@@ -195,7 +196,8 @@ impl<'p, K: Key, const THREADS: u32> GlobalKeys<'p, K, THREADS> {
     }
 
     /// Prefetches `bytes` bytes of the segment's vectors into the L2 cache. The block of rank `r` starts at
-    /// byte `r × bytes`. `bytes` must be a multiple of 16. One thread per block should call this.
+    /// byte `r × bytes`. `bytes` must be a multiple of 16. One thread per block should call this. It does
+    /// nothing if the segment is not contiguous.
     #[cfg(feature = "cluster")]
     #[inline(always)]
     pub fn prefetch(&self, bytes: u32) {
@@ -218,6 +220,8 @@ impl<'p, K: Key, const THREADS: u32> GlobalKeys<'p, K, THREADS> {
         // Each edge is shorter than a vector, so the block has a thread for every edge key.
         const { assert!(2 * (K::PER_VEC16 - 1) <= THREADS as usize) };
         let thread = thread::index();
+        // The first `head_len` threads take the keys before the vectors, and the next ones the keys after
+        // them.
         let index =
             if thread < self.head_len { thread } else { thread + self.vector_count * Self::KEYS_PER_VECTOR };
         if self.rank == 0 && index < self.segment.len() && thread < 2 * Self::KEYS_PER_VECTOR {

@@ -1,4 +1,5 @@
-//! The *sources* from which a block reads its items.
+//! The *sources* from which a block reads its items. In this module and in the stages, an *item* is any key
+//! with its index, whether or not it is selected in the end.
 //!
 //! The [`stages`](crate::stages) read items through the trait [`ItemSource`]. The same code therefore works
 //! on a block's whole portion of a segment in global memory ([`GlobalKeys`]), and on the candidates that a

@@ -45,9 +45,10 @@ impl<K: Key> Segment<'_, K> {
         let start = self.range.element(first);
         let source = self.keys.slice(start, self.keys.len().wrapping_sub(start));
         if self.range.stride == 1 && self.range.len >= const { ITEMS as u32 * STEP } {
-            // The tile is full, so no load needs a bounds check. Large blocks keep the keys in the L1 cache,
-            // because they reload the selected keys later. Warps and small blocks use `load_once`, which does
-            // not keep them, and which takes 2% less time for 65,536 segments of 256 keys.
+            // The tile is full, so no load needs a bounds check. Blocks of 256 threads or more keep the keys
+            // in the L1 cache, because they reload the selected keys later. Warps and smaller blocks use
+            // `load_once`, which does not keep them, and which takes 2% less time for 65,536 segments of 256
+            // keys.
             for (item, key) in keys.iter_mut().enumerate() {
                 let offset = u64::from(item as u32 * STEP);
                 *key = if const { STEP < 256 } { source.load_once(offset) } else { source.load(offset) };

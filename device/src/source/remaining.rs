@@ -1,4 +1,5 @@
 //! An [`ItemSource`] that chooses at run time between a block's candidates and all of its keys.
+
 use super::{GlobalKeys, ItemSource};
 use crate::primitives::ordered_key::Key;
 

@@ -3,7 +3,8 @@
 use crate::primitives::ordered_key::OrderedKey;
 
 /// An inclusive threshold on items, which are ordered by ordered key and then by tie-break preference. It
-/// describes the worst item that is still selected, or still kept as a candidate.
+/// admits the items that are selected, or that are kept as candidates. It need not equal any item: it may lie
+/// between the last item that it admits and the next one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cutoff<W> {
     /// The largest ordered key that the cutoff admits.

@@ -12,8 +12,8 @@ use crate::source::{GlobalKeys, LoadedVector, batch_mask};
 /// Copies the items of this block that pass `cutoff` to the start of `candidates`, but no more than
 /// `capacity` of them. Returns, in every thread, the number of items that pass, which can exceed `capacity`.
 ///
-/// The last writer of candidates `t`, `t + THREADS`, … is thread `t`. That thread may read them immediately,
-/// but other threads may read them only after a barrier.
+/// The function does not end with a barrier. Thread `t` completes the candidates `t`, `t + THREADS`, …, and
+/// may read them immediately. Other threads may read them only after a block barrier.
 ///
 /// The keys are loaded in vectors of 16 bytes. The *ties*, which are the keys that equal the cutoff's key,
 /// are kept or dropped a whole vector at a time, depending on the vector's most preferred index. The filter
@@ -108,8 +108,9 @@ pub unsafe fn filter<K: Key, const THREADS: u32>(
     count
 }
 
-/// Loads the ordered keys of the first `count` candidates, which so far have only their indices. Thread `t`
-/// handles candidates `t`, `t + THREADS`, ….
+/// Loads the ordered keys of the first `count` candidates, which so far have only their indices. A block
+/// barrier must have followed the stores of those indices. Thread `t` handles candidates `t`, `t + THREADS`,
+/// ….
 #[inline(always)]
 pub fn load_candidate_keys<K: Key, const THREADS: u32>(
     keys: &GlobalKeys<'_, K, THREADS>,

@@ -11,16 +11,16 @@
 //! | [`scatter`] | gives each selected item its *offset*, which is its position in the output row |
 //! | [`sort`] | sorts the selected items |
 //!
-//! The stages pass their results to each other as a [`cutoff`], which is the worst item that is still
-//! selected, or still kept as a candidate.
+//! The stages pass their results to each other as a [`cutoff`], which is a threshold that separates the
+//! selected items, or the candidates, from all other items.
 //!
 //! The stages compare [*ordered keys*](crate::primitives::ordered_key): unsigned integers of type `W`, of
 //! which the smallest is the best. Among equal keys, the item with the smallest
 //! [*preference*](crate::primitives::ties) wins. An item's preference is its index, or its distance from the
 //! last index if the call prefers larger indices.
 //!
-//! The module `candidates` is not part of gather. It is the last stage of both the
-//! [`warp`](crate::select::warp) and the [`block`](crate::select::block) algorithm.
+//! The module `candidates` is not part of gather. It is the last stage of the [`warp`](crate::select::warp)
+//! and [`block`](crate::select::block) algorithms, whenever their candidates fit in a buffer.
 
 pub mod bound;
 pub(crate) mod candidates;

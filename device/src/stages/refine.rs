@@ -1,4 +1,5 @@
-//! The refine stage, which finds the k-th item exactly with radix passes.
+//! The refine stage, which uses radix passes to find a cutoff that separates the k best items from the
+//! others.
 //!
 //! Each pass divides an interval of keys into buckets, counts the items in each bucket, and narrows the
 //! interval to the bucket that holds the k-th item. If the interval shrinks to a single key and only some of
@@ -26,7 +27,7 @@ pub struct KthSearch<W> {
     /// The number of items beyond `k` that the resulting cutoff may admit. Some slack can save passes.
     pub slack: u32,
     /// Whether items may be better than [`min_key`](Self::min_key). If the k-th item is one of them, the
-    /// search takes an extra pass.
+    /// first pass only discovers that, and the search starts again among the better keys.
     pub may_have_better: bool,
 }
 
@@ -125,7 +126,8 @@ where
             };
         }
         // The last bucket often holds only copies of `max_key`, such as many keys of −∞. Detecting that case
-        // saves the passes that would narrow the bucket down to that key.
+        // saves the passes that would narrow the bucket down to that key. Only a group of one block runs this
+        // test.
         let has_only_max_key = || {
             let mut has_only_max_key = true;
             source.for_each(|ordered, _| has_only_max_key &= !(interval.min..max_key).contains(&ordered));

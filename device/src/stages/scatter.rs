@@ -36,6 +36,7 @@ where
     W: OrderedKey,
 {
     begin_stage!("scatter");
+    // The source is read twice: first to count each thread's items, and then to store them.
     let mut thread_total = 0;
     source.for_each(|ordered, index| {
         thread_total += u32::from(cutoff.admits(ordered, preference.for_index(index)))

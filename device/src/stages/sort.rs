@@ -61,13 +61,12 @@ impl<W: OrderedKey, const THREADS: u32, const ITEMS: usize> SortBuffer<W, THREAD
         }
     }
 
-    /// Sorts the first `count` items of the buffer, and writes them to the segment's output row. `count` must
-    /// not exceed the capacity.
+    /// Sorts the first `count` items of the buffer, and writes them to the segment's output row.
     ///
     /// # Safety
     ///
     /// All threads of the block must call this function together, after a barrier that follows the last write
-    /// to the items.
+    /// to the items. `count` must be the same in all threads, and must not exceed the buffer's capacity.
     #[inline(always)]
     pub unsafe fn write_sorted<K: Key<Ordered = W>>(
         &self,

@@ -25,8 +25,9 @@ use cluster_topk_abi::policy::{GridMemory, GridPolicy};
 /// Keeps the `k` best of the items that a block of `THREADS` threads inserts. Ties go to the smaller index.
 ///
 /// The items are appended to a buffer of `THREADS × ITEMS` slots in shared memory. When the buffer is nearly
-/// full, a radix selection with `BUCKETS` buckets *prunes* it to the `k` best items. From then on, an item
-/// that is worse than all of those `k` is dropped at once.
+/// full, a radix selection with `BUCKETS` buckets *prunes* it to the `k` best items. That selection also
+/// yields a threshold at or after the k-th item, and any later item that is worse than the threshold is
+/// dropped at once.
 ///
 /// `THREADS` and `BUCKETS` must be powers of two. `THREADS` must be at least 32, and `ITEMS` at most 32.
 #[derive(Clone, Copy, Debug)]
@@ -266,6 +267,7 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, const ITEMS: usize>
     unsafe fn prefix_sum(&mut self, value: u32) -> (u32, u32) {
         // Switch scratch areas, because some threads may still be reading the previous one.
         self.last_scratch_index ^= 1;
+        // Indexing the array at run time would force it into local memory.
         let scratch = if self.last_scratch_index == 0 { self.scan_scratch[0] } else { self.scan_scratch[1] };
         block_exclusive_sum::<THREADS>(scratch, value)
     }

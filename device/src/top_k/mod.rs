@@ -1,5 +1,6 @@
 //! Top-k building blocks for kernels in this crate. They keep the `k` best of any number of items that the
-//! threads compute on the fly, so the items need never be written to global memory.
+//! threads compute on the fly, so the items need never be written to global memory. Here an *item* is any key
+//! with its index, whether or not it is selected.
 //!
 //! | scope | type | maximum `k` | order of the results |
 //! | --- | --- | --- | --- |

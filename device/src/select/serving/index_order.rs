@@ -63,7 +63,8 @@ pub(super) struct IndexSorter<const THREADS: u32> {
     warp_counts: Shared<u32>,
     /// Four buckets per thread. Each word holds a count before the scan, and an [`IndexBucket`] after it.
     buckets: Shared<u32>,
-    /// The bitmaps of the dense buckets. Each bitmap begins at word [`IndexBucket::start`].
+    /// The bitmaps of the dense buckets. Each bitmap begins at word [`IndexBucket::start`]. The bitmaps
+    /// cannot overlap, because a dense bucket has at least as many items as its bitmap has words.
     bitmaps: Shared<u32>,
     /// The indices, grouped by bucket but unsorted within each bucket.
     pub(super) grouped_indices: Shared<u32>,
@@ -170,7 +171,8 @@ impl<const THREADS: u32> IndexSorter<THREADS> {
         self.buckets.store16(4 * thread, Vec16(buckets));
     }
 
-    /// Returns how many of the grouped indices are smaller than `index`, which must be one of them.
+    /// Returns how many of the indices that [`group_by_bucket`](Self::group_by_bucket) has stored are smaller
+    /// than `index`, which must be one of them.
     ///
     /// The result is less than the number of items, even if an index occurs twice because the keys have
     /// changed while the kernel runs.

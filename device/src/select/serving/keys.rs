@@ -8,9 +8,9 @@ pub(super) const VECTORS_PER_BATCH: usize = 4;
 
 /// The minimum and the maximum of a set of ordered keys, or of other `u32` values.
 ///
-/// A bias is added to each key before the maximum is taken. The largest ordered keys, such as that of −∞ in a
-/// call that selects the largest keys, then wrap around to small values, which excludes them from the
-/// maximum. The caller subtracts the bias afterwards. With a bias of 0, which most callers use, `biased_max`
+/// [`include`](Self::include) adds a *bias* to each key before it takes the maximum. The largest ordered
+/// keys, such as that of −∞ in a call that selects the largest keys, then wrap around to small values, which
+/// excludes them from the maximum. The caller subtracts the bias afterwards. With a bias of 0, `biased_max`
 /// is the plain maximum.
 #[derive(Clone, Copy)]
 pub(super) struct BiasedMinMax {

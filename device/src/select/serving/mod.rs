@@ -5,10 +5,10 @@
 //! block, so the kernel minimises all three.
 //!
 //! A *job* is a block's work on one row. A block runs its [jobs](assign) one after another. For each job it
-//! tries the [`fast`] path first, and falls back to the [`general`] path if the fast path gives up. The other
-//! modules in this folder are shared by both paths, and [`memory`] says who owns each part of shared memory.
-//! In a *divided* launch, several blocks may share a row without being a cluster. Such a launch uses a
-//! separate kernel, [`divided`].
+//! tries the [`fast`] path first, and falls back to the [`general`] path if the fast path gives up. Most
+//! other modules in this folder are helpers for both paths. [`memory`] says who owns each part of shared
+//! memory. In a *divided* launch, several blocks may share a row without being a cluster. Such a launch uses
+//! a separate kernel, [`divided`].
 //!
 //! Items are always ordered by key and then by [tie-break preference](crate::primitives::ties), so the steps
 //! are the same whether or not the call asks for deterministic ties.
@@ -96,7 +96,8 @@ impl JobOutcome {
 #[inline(always)]
 pub unsafe fn run<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(parameter: Parameter<ServingParams>) {
     let memory = &mut ServingBlockMemory::new();
-    // Try the cheapest case first: a short row whose address follows from the block's index.
+    // Try the cheapest case first: a short row whose address follows from the block's index. If the row turns
+    // out to be long, `loaded_extent` may keep its start and length for the next attempt.
     let (mut outcome, mut loaded_extent) = fast::select_direct::<K, THREADS, IN_CLUSTER>(parameter, memory);
     if outcome == JobOutcome::DONE {
         return;
@@ -105,7 +106,8 @@ pub unsafe fn run<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(parameter:
     // The generic argument `false` in the calls below is `IS_DIVIDED`.
     let is_assigned_by_length =
         || !IN_CLUSTER && parameter.get().fast_path.flags.contains(FastPathFlags::ASSIGNED_BY_LENGTH);
-    // Returns the block's current job. `extent` is used only if the row follows from the block's index.
+    // Returns the block's current job. If rows are assigned by length, the job comes from the queue.
+    // Otherwise its row follows from the block's index, and has the given `extent`.
     let job = |jobs: &JobQueue, extent| {
         if is_assigned_by_length() {
             // No row is split in this kernel. Setting `reader` to a constant tells the compiler so.

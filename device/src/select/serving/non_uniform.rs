@@ -20,7 +20,8 @@ pub(super) fn non_uniform_zero() -> u32 {
     opaque(warp::lanes_below()) >> 31
 }
 
-/// Atomically adds `count` to `counter`, and returns the previous value.
+/// Reserves `count` consecutive slots of a list by atomically adding to its `counter`, and returns the first
+/// of these slots.
 ///
 /// The address is made non-uniform on purpose. With a uniform address, the assembler would first sum the
 /// counts of the active lanes, which is slower if only a few lanes are active.

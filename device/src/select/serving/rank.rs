@@ -1,4 +1,5 @@
-//! Ranks the few items of the splitter (the bucket that holds the k-th key) by comparing all pairs.
+//! Ranks a few items by comparing all pairs. They are the keys of the splitter (the bucket that holds the
+//! k-th key), or the sample of a sample sort. Here an *item* is any such key, whether or not it is selected.
 //!
 //! An item is packed into a `u64`, with a value such as its ordered key in the upper half and its tie-break
 //! preference in the lower half. The smallest `u64` is the best item.
@@ -33,8 +34,8 @@ pub(super) struct RankedItem {
     pub(super) rank: u32,
 }
 
-/// Ranks each item of `items[slots]` among all `items`, and calls `visit` once for it. No thread visits more
-/// than one item.
+/// Ranks each item of `items[slots]` among all `items`, and calls `visit` once for it. An item's rank is the
+/// number of smaller items. No thread visits more than one item.
 ///
 /// # Safety
 ///
@@ -52,6 +53,7 @@ pub(super) unsafe fn for_each_ranked<const THREADS: u32>(
     for first in strided(warp_start, slots.end, items_per_iteration) {
         let slot = first + lane() / LANES_PER_ITEM;
         let lane_in_item = lane() % LANES_PER_ITEM;
+        // Lanes past the end must still take part in the shuffles, so they rank the last item again.
         let item = items.load(slot.min(slots.end - 1));
         let mut better_count = 0;
         for batch_start in strided(lane_in_item, items.len(), LOADS_IN_FLIGHT * LANES_PER_ITEM) {

@@ -1,8 +1,9 @@
 //! The ring buffers through which a long row is streamed from global memory.
 //!
 //! A warp reads the row in *chunks* of 2 KiB. Its *ring* in shared memory consists of two *buffers* that each
-//! hold one chunk, so the next chunk is being copied while the warp filters the current one. A lane reads
-//! only the vectors that it has copied itself, so no barrier is needed.
+//! hold one chunk, so the next chunk is being copied while the warp filters the current one. Lane `l` copies
+//! the chunk's 16-byte vectors `l`, `l + 32`, …. It reads only the vectors that it has copied itself, so no
+//! barrier is needed.
 
 use super::keys::VECTORS_PER_BATCH;
 use super::lane;
@@ -65,7 +66,8 @@ pub(super) fn for_each_lane_vector(
     }
 }
 
-/// Returns the part of `keys` that begins at the 16-byte vector with index `vector`.
+/// Returns the part of `keys` that begins at the 16-byte vector with index `vector`. The result's length is
+/// `u64::MAX`, so the caller must keep its accesses within `keys`.
 #[inline(always)]
 pub(super) fn keys_from_vector<K: Key>(keys: Global<K>, vector: u32) -> Global<K> {
     keys.slice(u64::from(vector) * K::PER_VEC16 as u64, u64::MAX)

@@ -8,8 +8,8 @@ use crate::primitives::ordered_key::Key;
 /// The number of keys in a run. A run is as long as a whole number of 32-byte memory sectors. With shorter
 /// runs, a sample of the same size would need more memory requests.
 pub(super) const KEYS_PER_RUN: u32 = 32;
-/// A thread samples four keys in each *round*. This is the number of rounds whose loads are in flight
-/// together.
+/// The number of rounds whose loads are in flight together. In each *round*, a thread samples four adjacent
+/// keys.
 pub(super) const ROUNDS_IN_FLIGHT: usize = 4;
 
 /// Maps `hash` to `0..count`, using the hash's high bits.

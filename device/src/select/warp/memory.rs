@@ -40,8 +40,8 @@ impl<W: OrderedKey, const ITEMS: usize> WarpSharedMemory<W, ITEMS> {
         Self { base_offset, staging: Shared::carve(staging_offset, len), selected_indices, sort_items }
     }
 
-    /// Returns the candidate buffer, with a capacity that depends on `k`, and makes lane 0 clear it. The
-    /// buffer may be used after the next warp barrier.
+    /// Returns an empty candidate buffer, with a capacity that depends on `k`. Lane 0 clears it, so the lanes
+    /// must execute a warp barrier before they use it.
     #[inline(always)]
     pub(super) fn init_candidates(self, k: u32) -> CandidateBuffer<W> {
         let (items_offset, indices_offset) =

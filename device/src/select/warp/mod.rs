@@ -5,18 +5,19 @@
 //!    eight for k up to 128 (or up to 64, if the lane has at most eight keys). The best key of a group is its
 //!    *delegate*. If at least k delegates pass a bound, then at least k keys do. The warp finds such a bound
 //!    by removing the best delegate k times, or by bisection. For larger k it uses no bound.
-//! 2. *If there are few candidates*, which are the keys that pass the bound, they are copied to shared
-//!    memory, and the warp selects from them there (see `stages::candidates`). The limit is 96 candidates, or
-//!    256 if k is above 64. Usually only a few more than k keys pass the bound. As a special case, if at
-//!    least k keys equal the best key, the warp takes k of them in index order.
-//! 3. *If there are more candidates*, bisection finds the k-th key exactly, and ballots assign the output
-//!    offsets.
+//! 2. *With a bound*, the warp copies the keys that pass it, its *candidates*, to a buffer in shared memory,
+//!    and selects from them there (see `stages::candidates`). The buffer holds 96 candidates, or 256 if k is
+//!    above 64 and a lane has more than eight keys. Usually only a few more than k keys pass the bound. If
+//!    the buffer overflows, the warp tightens the bound and refills the buffer. As a special case, if step 1
+//!    finds that at least k delegates equal the best key, the warp takes k such keys in index order.
+//! 3. *Without a bound*, a segment of up to 96 keys goes into the buffer whole. For a longer one, bisection
+//!    finds the k-th key in the registers, and ballots assign the output offsets.
 //!
 //! If the call asks for a deterministic set or for sorted output, ties are broken by index. Otherwise any of
 //! the tied keys may be selected.
 //!
-//! Each key is loaded once. If the keys change while the kernel runs, the result is wrong, but no access is
-//! out of bounds.
+//! The selection loads each key only once. If the keys change while the kernel runs, the result is wrong, but
+//! no access is out of bounds.
 
 mod memory;
 mod tile;
@@ -86,7 +87,8 @@ pub unsafe fn run_tile<K: Key, const ITEMS: usize, const LANES: u32>(params: &Ke
 #[inline(always)]
 pub unsafe fn run_by_length<K: Key, const WARPS: u32>(params: &KernelParams) {
     let segment_index = (thread::block_index() * WARPS + thread::warp_index()).min(params.num_segments - 1);
-    // Use the segment's full length, including any keys at its ends that an option forces into the result.
+    // `without_window` gives the segment's full length, including any keys at its ends that an option forces
+    // into the result.
     match Segment::<K>::without_window(params, segment_index.into()).len() {
         ..=256 => run::<K, 8, WARPS>(params),
         257..=1024 => run::<K, 32, WARPS>(params),
@@ -169,7 +171,8 @@ unsafe fn select<K: Key, const ITEMS: usize>(
         if candidate_count <= candidates.capacity {
             return candidates.write_best(&segment, key_order, candidate_count, k, bound);
         }
-        // There are too many candidates for the buffer, so select from the keys in registers.
+        // There is no usable bound, and the segment is too long for the buffer, so select from the keys in
+        // registers.
         let store = |offset, index, ordered| {
             if is_sorted {
                 sort_items.set(offset, ordered, index)
@@ -189,11 +192,11 @@ unsafe fn select<K: Key, const ITEMS: usize>(
 }
 
 /// Handles the case that at least `k` keys equal the best key, by writing the `k` most preferred of them.
-/// `tied` is the set of this lane's items that equal the best key.
+/// `tied` holds the positions in this lane's tile of the keys that equal the best key.
 ///
 /// # Safety
 ///
-/// All lanes must call this function together, with at least `k` tied items in total. `selected_indices`
+/// All lanes must call this function together, with at least `k` such keys in total. `selected_indices`
 /// overlays the staging area, so the staged keys must not be read afterwards.
 #[inline(always)]
 unsafe fn write_best_key_ties<K: Key, const ITEMS: usize>(

@@ -2,8 +2,9 @@
 //! on the k-th key, shrinking a set of candidates that has overflowed its buffer, and selecting without that
 //! buffer.
 //!
-//! A lane's keys are numbered as its *items* `0..ITEMS`. A *delegate* is the best key of a group of a lane's
-//! items. If at least k delegates pass a bound, then at least k keys do.
+//! As in CUB, a lane's keys are called its *items*, whether or not they are selected, and are numbered
+//! `0..ITEMS`. A *delegate* is the best key of a group of a lane's items. If at least k delegates pass a
+//! bound, then at least k keys do.
 
 use crate::arch::thread::{self, WARP_SIZE};
 use crate::arch::warp;
@@ -21,10 +22,12 @@ const MAX_K_ONE_DELEGATE: u32 = 16;
 /// The largest k for which four delegates per lane give a good bound.
 const MAX_K_FOUR_DELEGATES: u32 = 32;
 /// The largest k for which [`MAX_DELEGATES_PER_LANE`] delegates per lane give a good bound, provided that a
-/// lane has more keys than delegates.
+/// lane has more keys than delegates. Otherwise the warp has only the small candidate buffer, and uses a
+/// bound only for k up to [`WarpMemory::MAX_SMALL_K`].
 const MAX_K_ALL_DELEGATES: u32 = 128;
 // The warp selects from the candidate buffer whenever it has a bound or the segment is short. In both cases k
-// must be within the buffer's limit.
+// must be at most `MAX_WARP_K`. For a short segment, k is at most the length, which is at most
+// `SMALL_K_CANDIDATES`.
 const _: () = assert!(MAX_K_ALL_DELEGATES <= MAX_WARP_K && WarpMemory::SMALL_K_CANDIDATES <= MAX_WARP_K);
 
 impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
@@ -46,8 +49,9 @@ impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
     }
 
     /// Returns a bound that at least `k` keys pass, and probably not many more. If `k` is too large for the
-    /// delegates, the bound is `worst_key`, the largest possible ordered key. The second result is true if
-    /// the bound is known to equal the best key.
+    /// delegates, the bound is `worst_key`. That is the largest ordered key of the call's key type, which is
+    /// below `W::WORST` if the type is narrower than `W`. The second result is true if the bound is known to
+    /// equal the best key.
     ///
     /// # Safety
     ///
@@ -128,8 +132,8 @@ impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
     ///
     /// # Safety
     ///
-    /// All 32 lanes must call this function together, with the same `bound`, `k` and `preference`. Each lane
-    /// passes as `staged` its keys that pass `bound`, which it has copied to shared memory. There must be at
+    /// All 32 lanes must call this function together, with the same `bound`, `k` and `preference`. In each
+    /// lane, `staged` must be the lane's keys that pass `bound`, copied to shared memory. There must be at
     /// least `k` such keys in total, and the capacity of `candidates` must be at least `k`. The staging area
     /// must have `ITEMS` rows, so that a subset of the staged keys can still be found by item number.
     #[inline(always)]
@@ -197,9 +201,9 @@ impl<W: OrderedKey, const ITEMS: usize> WarpTile<W, ITEMS> {
     }
 }
 
-/// Selects `k` of the warp's `tied` items: those with the smallest indices, or the largest if `preference` is
-/// reversed. Calls `store(offset, index)` for each selected item that this lane holds. The offsets run from 0
-/// to `k - 1`, in ascending order of index.
+/// Selects `k` of the warp's `tied` items, which all have the same key. It takes those with the smallest
+/// indices, or the largest if `preference` is reversed. Calls `store(offset, index)` for each selected item
+/// that this lane holds. The offsets run from 0 to `k - 1`, in ascending order of index.
 ///
 /// # Safety
 ///

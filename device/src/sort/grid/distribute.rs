@@ -61,7 +61,8 @@ impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
     }
 
     /// Distributes the items of `part`, which must not be empty, into buckets. Returns the end of each
-    /// bucket, relative to the start of the part. It executes two barriers of the group.
+    /// bucket, relative to the start of the part. If the group has several blocks, it executes two barriers
+    /// of the group.
     ///
     /// # Safety
     ///
@@ -78,7 +79,8 @@ impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
         let target_buckets = (part.count.div_ceil(capacity.max(1)) * BUCKETS_PER_RUN).max(group.size());
         // `move_tile` needs an entry of the sorter's fine histogram for each bucket.
         let max_buckets = part.count.min(BUCKETS).min(self.sorter.fine.len);
-        // There are 2^`levels` buckets: the first power of two above the target, but at most `max_buckets`.
+        // The tree of splitters has `levels` levels, so there are 2^`levels` buckets: the first power of two
+        // above the target, or the largest one that does not exceed `max_buckets` if that is less.
         let levels = target_buckets.bit_length().min((max_buckets / 2).bit_length());
         group.clear_histogram();
         self.choose_splitters(row, part, levels);
@@ -120,6 +122,7 @@ impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
         let samples_per_bucket = target_per_bucket
             .clamp(OVERSAMPLING_RANGE[0], OVERSAMPLING_RANGE[1])
             .min(part.count.min(capacity) >> levels);
+        // `NonZero`, like each `max(1)` in this file, spares the compiler a check for division by zero.
         let samples_per_bucket = NonZero::new(samples_per_bucket).unwrap_or(NonZero::<u32>::MIN);
         let sample_count = samples_per_bucket.get() << levels;
         let stride = part.count / sample_count.max(1);
@@ -173,6 +176,7 @@ impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
         let end = portion.start + portion.count;
         for first in strided(portion.start + thread::index(), end, ITEMS_PER_BATCH as u32 * THREADS) {
             let positions: [u32; ITEMS_PER_BATCH] = core::array::from_fn(|i| first + i as u32 * THREADS);
+            // Positions past the end load the last item again, so that the loads need no branches.
             let items = row.load(portion, positions.map(|position| position.min(end - 1)));
             let buckets = self.find_buckets(&items, levels);
             for i in 0..ITEMS_PER_BATCH {
@@ -186,8 +190,9 @@ impl<W: OrderedKey, const ITEMS: usize> Distributor<W, ITEMS> {
         }
     }
 
-    /// Sums the histograms of all blocks, reserves slots in each bucket for this block's items, and stores
-    /// the first reserved slots in `next_slots`. The first bucket begins at slot `start` of the row.
+    /// Sums the histograms of all blocks, and reserves slots in each bucket for this block's items.
+    /// `next_slots` receives the first reserved slot of each bucket. The first bucket begins at slot `start`
+    /// of the row.
     ///
     /// Returns the histogram, which then holds the end of each bucket, relative to `start`. It executes one
     /// barrier of the group.

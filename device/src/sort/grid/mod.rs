@@ -99,7 +99,8 @@ pub unsafe fn run<K: Key, const ITEMS: usize, const THREADS: u32, const BUCKETS:
 }
 
 /// Sorts and writes this block's portion of the buckets of `part`. `bucket_ends` holds the end of each
-/// bucket, relative to the start of the part. Buckets that are too large for the block are postponed.
+/// bucket, relative to the start of the part. A bucket that is too large for the block is pushed onto the
+/// stack of postponed parts in `row`, unless it is the whole part.
 ///
 /// # Safety
 ///
@@ -112,6 +113,7 @@ unsafe fn sort_block_portion<K: Key, const ITEMS: usize>(
     part: GridSortPart,
     bucket_ends: Shared<u32>,
 ) {
+    // `max(1)` spares the compiler a check for division by zero.
     let items_per_block = part.count.div_ceil(group.size().max(1));
     // Divide the items equally among the blocks, and then move each boundary back to the start of its bucket.
     let (mut run_start, _) = bucket_range_at(bucket_ends, group.rank() * items_per_block);
@@ -141,7 +143,7 @@ unsafe fn sort_block_portion<K: Key, const ITEMS: usize>(
         // Sort all items of the run: the sorter's `k` is the run's length.
         sorter.sort(run.count, run.count, last_index, |i| thread_items[i]);
         let write = row.selected.segment.sorted_writer();
-        // The clamp keeps all accesses in bounds, even if the workspace holds garbage.
+        // Clamping the index keeps all accesses in bounds, even if the workspace holds garbage.
         sorter.for_each_best(run.count, |rank, ordered, index| {
             write(run.start + rank, ordered, index.min(last_index))
         });

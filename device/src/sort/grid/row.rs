@@ -1,6 +1,6 @@
-//! A segment's row of the workspace, as the grid sort uses it. The row has two halves, and each distribution
-//! moves items from one half to the other. Items are stored as *records*, which hold an ordered key and an
-//! index.
+//! A segment's row of the workspace, as the grid sort uses it. The row has two halves. Each *distribution*,
+//! which is one step that groups items into buckets, moves the items from one half to the other. Items are
+//! stored as *records*, which hold an ordered key and an index.
 
 use crate::arch::{block, thread};
 use crate::primitives::ordered_key::{Key, OrderedKey};
@@ -68,7 +68,7 @@ impl<'p, K: Key> GridSortRow<'p, K> {
     /// The row must have two halves of `half_capacity` records each, and only this block's group may use it.
     #[inline(always)]
     pub(super) unsafe fn new(selected: SortInput<'p, K>, half_capacity: u32) -> Self {
-        // An empty part marks the empty stack.
+        // An empty part marks the empty stack. Only its count of 0 matters.
         Self { selected, half_capacity, postponed: GridSortPart::all_selected(0).in_other_half() }
     }
 
@@ -81,8 +81,8 @@ impl<'p, K: Key> GridSortRow<'p, K> {
         }
     }
 
-    /// Returns the ordered keys and the indices of the items of `part` at `positions`. The positions are
-    /// relative to the start of the row, not of the part.
+    /// Returns the ordered keys and the indices of the items of `part` at `positions`. The positions count
+    /// from the start of the part's half of the row, not from the start of the part.
     #[inline(always)]
     pub(super) fn load<const N: usize>(
         &self,
@@ -103,7 +103,8 @@ impl<'p, K: Key> GridSortRow<'p, K> {
         let GridSortPart { start, count, half, .. } = self.postponed;
         if thread::index() == 0 {
             // Link to the previous top of the stack. The record's key holds that part's count, and the
-            // record's index holds its start and its half.
+            // record's index holds its start and its half. With a shift of 0, `from_shifted` only converts
+            // the count to the key's type.
             self.records_of(part.in_other_half()).set(
                 part.start,
                 K::Ordered::from_shifted(count, 0),

@@ -94,6 +94,8 @@ impl GroupSample {
             .wrapping_mul(self.group_size)
             .wrapping_add(block_rank);
         let sample_index = part.wrapping_shl(LOG2_RUN_VECTORS).wrapping_add(offset_in_run);
+        // A thread past the end of the sample wraps around to its start. That avoids a branch around the
+        // load, and `is_sampled` then discards the vector.
         let vector_index = self.layout.vector_index(sample_index & self.layout.count().wrapping_sub(1));
         let [vector] = keys.load_vectors([vector_index]);
         let is_sampled = sample_index < self.layout.count();

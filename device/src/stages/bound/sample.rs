@@ -31,7 +31,7 @@ const MAX_KEYS_PER_THREAD: usize = 16;
 /// The result of sampling a segment's keys.
 #[derive(Clone, Copy, Debug)]
 pub struct SampleEstimate<W> {
-    /// The smallest ordered key in the sample.
+    /// The smallest ordered key in the sample, or [`OrderedKey::BEST`] in [`UNBOUNDED`](Self::UNBOUNDED).
     pub best_key: W,
     /// The estimated bound, which very probably admits the k best items.
     pub cutoff: Cutoff<W>,
@@ -218,6 +218,8 @@ pub unsafe fn estimate_bound<K: Key, const THREADS: u32, const BUCKETS: u32>(
     let uses_delegates =
         samples_runs && rank <= THREADS / 4 && layout.count() >= THREADS && max_candidates <= capacity.into();
 
+    // The array always has `MAX_KEYS_PER_THREAD` keys. If the vectors have fewer, `%` keeps the index in
+    // bounds, and the extra keys are never used.
     let raw_keys =
         core::array::from_fn(|i| vectors[i / K::PER_VEC16 % MAX_VECTORS_PER_THREAD].get(i % K::PER_VEC16));
     let mut sample = ThreadKeySample::<K> {
@@ -228,8 +230,9 @@ pub unsafe fn estimate_bound<K: Key, const THREADS: u32, const BUCKETS: u32>(
     };
     let best_item = sample.best(preference);
     sample.delegate = uses_delegates.then_some(best_item);
-    // The search needs to cover only the ordered keys up to the block's largest `range_end`. `K::ONES` stands
-    // for the worst possible key.
+    // At least `rank` sampled keys are at most the block's largest `range_end`, so the search can end there.
+    // `best_of_lanes` guarantees that only if `rank <= THREADS`. Otherwise the search extends to `K::ONES`,
+    // the largest possible ordered key.
     let range_end = best_of_lanes::<_, THREADS>(best_item.0, rank);
     let range_end =
         if rank <= THREADS { range_end.min(K::ONES.zero_extended()) } else { K::ONES.zero_extended() };

@@ -35,8 +35,8 @@ pub(crate) struct StagedKeys<W, const ITEMS: usize, const THREADS: u32> {
     column: Shared<W>,
     /// The number of rows of the staging area, which is the number of slots per thread.
     rows: u32,
-    /// The positions, among the thread's `ITEMS` keys, of all keys that pass the bound, including any that
-    /// did not fit.
+    /// The positions, among the `ITEMS` keys in the thread's registers, of all keys that pass the bound,
+    /// including any that did not fit.
     pub(crate) items: ItemSet,
 }
 
@@ -102,6 +102,7 @@ impl<W: OrderedKey, const ITEMS: usize, const THREADS: u32> StagedKeys<W, ITEMS,
 /// A buffer in shared memory that collects the candidates of a warp or a block, in no particular order.
 #[derive(Clone, Copy)]
 pub(crate) struct CandidateBuffer<W> {
+    /// The ordered key and the index of each candidate.
     pub(crate) items: SharedItems<W>,
     /// The number of candidates that were added, including those that did not fit. A thread that could not
     /// stage all of its keys also raises it above the capacity.
@@ -154,9 +155,9 @@ impl<W: OrderedKey> CandidateBuffer<W> {
             // the buffer.
             self.count.fetch_add(0, self.capacity + 1);
         } else if !staged.fits() {
-            // Some keys were not staged. Kernels with 64 items per thread then store only the indices. The
-            // flag pushes the count above the capacity, and the caller can recover with
-            // `reload_missing_keys`.
+            // Some keys were not staged. Store only the indices. The flag pushes the count above the
+            // capacity, and the caller can recover with `reload_missing_keys`. With fewer than 64 keys per
+            // thread, that recovery saves nothing and costs registers.
             let mut slot =
                 self.count.fetch_add(0, Self::MISSING_KEYS_FLAG + added_count) % Self::MISSING_KEYS_FLAG;
             staged.items.for_each_while(|item| {
@@ -170,6 +171,7 @@ impl<W: OrderedKey> CandidateBuffer<W> {
         } else if added_count > 0 {
             let mut slot = self.count.fetch_add(0, added_count);
             if ITEMS >= 64 {
+                // Remove the flags that other threads have added to the count.
                 slot %= Self::MISSING_KEYS_FLAG;
             }
             // If many keys are equal, the buffer is already full for most threads, which then skip the loop.
@@ -186,7 +188,9 @@ impl<W: OrderedKey> CandidateBuffer<W> {
 
     /// Repairs the buffer if `count`, the result of [`count`](Self::count), exceeds the capacity only because
     /// some threads could not stage all of their keys. In that case it reloads every candidate's key with
-    /// `load_ordered(index)`, and returns the real number of candidates. Otherwise it returns `count`.
+    /// `load_ordered(index)`, and returns the real number of candidates. Otherwise it returns `count`. The
+    /// repair works only with at least 64 keys per thread, because with fewer, [`add`](Self::add) does not
+    /// store the indices of such a thread.
     ///
     /// # Safety
     ///

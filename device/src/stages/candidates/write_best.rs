@@ -23,8 +23,8 @@ use cluster_topk_abi::params::Flags;
 const SORTED_PER_LANE: usize = (MAX_WARP_K / WARP_SIZE) as usize;
 const FEW_CANDIDATES_PER_LANE: usize = (MAX_FEW_CANDIDATES / WARP_SIZE) as usize;
 const MAX_CANDIDATES_PER_LANE: usize = (MAX_CANDIDATES / WARP_SIZE) as usize;
-/// The maximum number of candidates that are dropped one at a time. For more, finding the k-th key by
-/// bisection takes fewer steps.
+/// The maximum number of candidates that [`drop_worst`] removes one at a time. For more, finding the k-th key
+/// by bisection takes fewer steps.
 const MAX_DROPPED: u32 = 32;
 
 /// The output offsets of a lane's candidates. Element `i` belongs to the candidate in slot `32 × i + lane`,
@@ -58,6 +58,8 @@ impl<W: OrderedKey> CandidateBuffer<W> {
         // First reduce the candidates to the k best. Sorted output of at most 32 candidates skips this step,
         // because ranking all of them below takes no longer than dropping some of them first.
         if !is_sorted || count > WARP_SIZE {
+            // The first test implies the second. If the capacity is a constant, it lets the compiler remove
+            // the `else` branch.
             if self.capacity <= MAX_FEW_CANDIDATES || count <= MAX_FEW_CANDIDATES {
                 // SAFETY: the enclosing branches are uniform across the warp.
                 let offsets = unsafe { offsets_for_few(self.items, count, k, bound, flags) };
@@ -86,7 +88,8 @@ impl<W: OrderedKey> CandidateBuffer<W> {
             final_offsets = Some([offset, u32::MAX, u32::MAX]);
         }
         if let Some(offsets) = final_offsets {
-            // A faster writer, which exists if the output consists of keys and 32-bit indices.
+            // A faster writer, which exists if the output consists of keys and 32-bit indices, and the kernel
+            // has no options.
             let output_row = segment.key_index_row();
             for (item, &offset) in offsets.iter().enumerate() {
                 if offset < k {
@@ -239,7 +242,8 @@ unsafe fn offsets_with_tie_break<W: OrderedKey, const N: usize>(
     // stand in for the real length.
     let preference = TiePreference::from_flags(flags, u32::MAX / 2);
     // Better candidates get the value 0, and each tie gets its preference plus 1. The ties' values are
-    // distinct, so there is a threshold that exactly `k` values pass.
+    // distinct, so there is a threshold that exactly `k` values pass. `min..=max` will range from just below
+    // the smallest value of a tie to the largest.
     let (mut values, mut min, mut max) = ([u32::MAX; N], u32::MAX, 0);
     for (item, value) in values.iter_mut().enumerate() {
         let slot = item as u32 * WARP_SIZE + thread::lane();

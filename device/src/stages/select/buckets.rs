@@ -32,7 +32,8 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         // A thread accesses four buckets at a time, as one vector, which avoids bank conflicts.
         let buckets_per_thread = const { if BUCKETS / THREADS > 4 { BUCKETS / THREADS } else { 4 } };
         let first_bucket = thread::index() * buckets_per_thread;
-        // The first bucket of each of this thread's vectors.
+        // The first bucket of each of this thread's vectors. If there are more threads than vectors, the last
+        // threads get none.
         let vector_starts = || {
             strided(
                 first_bucket,
@@ -106,7 +107,8 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
     }
 
     /// Returns the ranks `start..end` that the candidates with the key `ordered` would have if the list were
-    /// sorted. Items with this key fall into the buckets `first_bucket..=last_bucket`.
+    /// sorted. Items with this key fall into the buckets `first_bucket..=last_bucket`. Those in buckets after
+    /// `boundary` are not in the list, and are not counted.
     #[inline(always)]
     pub(super) fn equal_range(
         &self,

@@ -3,7 +3,7 @@
 //!
 //! 1. *Count.* The range of the candidates is divided into buckets, by key and then by index. A histogram and
 //!    a prefix sum give the start of each bucket. They also identify the *boundary bucket*, which holds the
-//!    k-th item.
+//!    k-th item. Other kernels call it the splitter.
 //! 2. *Move.* The candidates of all buckets up to and including the boundary bucket are moved to a list, in
 //!    which they are grouped by bucket.
 //! 3. *Write.* Each candidate of the boundary bucket is *ranked*: it counts the candidates of its bucket that
@@ -190,7 +190,9 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
 
     /// Makes one attempt at the count, move and write steps. `flags` decides the order of the output and the
     /// tie-break. `output_row` returns the segment's [`key_index_row`](Segment::key_index_row), which is a
-    /// faster writer for keys with 32-bit indices, or `None` to use the general way of writing items.
+    /// faster writer for output of keys and 32-bit indices, or `None` to use the general way of writing
+    /// items. Of the limits, only `max_preference` affects the attempt. The two keys are returned if it
+    /// fails.
     ///
     /// # Safety
     ///

@@ -14,7 +14,8 @@ use cluster_topk_abi::params::Flags;
 impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSelect<W, THREADS, BUCKETS, I> {
     /// Tries again to write the best candidates, with a [`SeparateTiesMap`], which gives half of the buckets
     /// to the candidates whose key is `max_key`. `min_key` and `max_key` are the smallest and the largest
-    /// ordered key of the candidates. `flags` decides the order of the output and the tie-break.
+    /// ordered key of the candidates. `flags` decides the order of the output and the tie-break. If all
+    /// candidates have the same key, the function gives up at once.
     ///
     /// # Safety
     ///
@@ -53,7 +54,7 @@ impl<W: OrderedKey, const THREADS: u32, const BUCKETS: u32, I: Scalar> BucketSel
         // because the first attempt gave up before it moved any candidate there.
         let scratch = unsafe { Shared::carve(self.list_start, const { extremes_scratch_len(THREADS) }) };
         // A single min/max reduction finds both maxima, because the largest preference has the smallest
-        // bitwise complement.
+        // bitwise complement. With a shift of 0, `from_shifted` only converts the complement to `W`.
         let complement = W::from_shifted(!max_tie_preference, 0);
         // SAFETY: the early return above is uniform across the block, so all threads get here.
         let (complement, max_better_key) =

@@ -13,11 +13,12 @@
 //! the slot area             the keys, and later the scratch space of a sort ┘
 //! ```
 //!
-//! **Overlays.** A block runs only one phase at a time: the pass over the row lengths, or one of the paths.
-//! Each phase therefore has its own layout for the overlaid parts. Two barriers keep the layouts apart. A
-//! phase that follows another must pass a block barrier before it writes to the overlaid parts. A path must
-//! pass a group barrier before it leaves a row to another path. A region that is written before these
-//! barriers, or that another path reads, belongs in [`ServingBlockMemory`].
+//! **Overlays.** A block runs only one phase at a time: the fast path, the general path, or the *survey* of
+//! the row lengths from which it derives its jobs. Each phase therefore has its own layout for the overlaid
+//! parts. Two barriers keep the layouts apart. A phase that follows another must execute a block barrier
+//! before it writes to the overlaid parts. A path must execute a barrier of the whole group before it leaves
+//! a row to the other path. A region that is written before these barriers, or that another path reads,
+//! belongs in [`ServingBlockMemory`].
 //!
 //! A [`SharedArena`] allocates regions that do not overlap. Each layout is also evaluated as a constant, so a
 //! layout that does not fit its arena fails to compile. Regions whose position or size depends on the call
@@ -50,10 +51,10 @@ pub(super) struct SharedArena {
 impl SharedArena {
     /// Scratch space for block-wide reductions, sized for the largest block of 1,024 threads.
     const SCRATCH: Self = Self { start: 0, end: OutputTeam::<1024, false>::SCRATCH_BYTES };
-    /// The arena of [`ServingBlockMemory`]. Its end is chosen so that these regions and those of each path
-    /// fit, which is checked at compile time.
+    /// The arena of [`ServingBlockMemory`]. Its end is chosen so that both this arena and
+    /// [`PER_PATH`](Self::PER_PATH) are large enough, which is checked at compile time.
     const PERSISTENT: Self = Self { start: Self::SCRATCH.end, end: 1792 };
-    /// The arena that each path, and the pass over the row lengths, lays out in its own way.
+    /// The arena that each path, and the survey of the row lengths, lays out in its own way.
     pub(super) const PER_PATH: Self =
         Self { start: Self::PERSISTENT.end, end: ServingMemory::HISTOGRAM_OFFSET };
 
@@ -153,8 +154,8 @@ impl<T: SharedCellValue> SharedCell<T> {
     }
 }
 
-/// The regions of shared memory that keep their contents across paths and jobs, because no path overlays
-/// them.
+/// The regions of shared memory that no path overlays. They keep their contents across paths and jobs, except
+/// for the minima and maxima in `exchange`, which any block-wide reduction may overwrite.
 pub(super) struct ServingBlockMemory {
     pub(super) exchange: GroupExchange,
     pub(super) jobs: JobQueue,
@@ -235,7 +236,7 @@ pub(super) struct JobQueue {
     /// The number of jobs before the current one. It is kept in shared memory because no register is free.
     pub(super) completed_count: SharedRegion<u32>,
     /// The number of threads that have claimed a row as the block's first job. It is 0 if the block has no
-    /// job.
+    /// job, and exceeds 1 only if the lengths change during the launch.
     pub(super) first_job_claims: SharedRegion<u32>,
 }
 

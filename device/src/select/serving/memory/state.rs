@@ -56,8 +56,8 @@ impl SharedCellValue for RowJob {
 /// them are candidates. The general path uses this record to redo the block's selection exactly.
 #[derive(Clone, Copy)]
 pub(in super::super) struct RecoveryState {
-    /// The row's bound. Each block that needs no recovery writes all of its items that pass this bound to the
-    /// slab.
+    /// The row's bound. Each block that needs no recovery writes all of its keys that pass this bound to the
+    /// row's [slab](super::super::split) in the workspace.
     pub(in super::super) cutoff: Cutoff<u32>,
     /// Whether the best key that fails the cutoff is a plateau, a key that occurs many times. If there are
     /// fewer than `k` candidates, keys from the plateau make up the difference.
@@ -72,7 +72,8 @@ pub(in super::super) struct PieceLayout {
     /// The index at which the first piece begins. It is a wrapped negative number if the piece begins at an
     /// aligned address before the row.
     pub(in super::super) first_index: u32,
-    /// The index after the last key of the pieces. The first block also reads any keys outside the pieces.
+    /// The index after the last key of the pieces. The block of rank 0 also reads any keys outside the
+    /// pieces.
     pub(in super::super) end_index: u32,
     /// A piece has `1 << piece_shift` keys: either 32, which is one per lane, or a whole number of
     /// [chunks](super::super::ring).
@@ -142,7 +143,7 @@ impl SharedCellValue for FastRowHeader {
     }
 }
 
-/// The numbers of items that the fast path gathers in the leader for sorting.
+/// The numbers of keys that the fast path gathers in the leader, the block of rank 0, for sorting.
 #[derive(Clone, Copy)]
 pub(in super::super) struct GatheredCounts {
     /// The number of keys that are better than the splitter, which is the bucket that holds the k-th key.

@@ -14,15 +14,16 @@ use crate::primitives::region::SharedRegion;
 /// The number of adjacent lanes that load one run together, with four keys each.
 pub(in super::super) const LANES_PER_RUN: u32 = KEYS_PER_RUN / 4;
 
-/// [`is_sample_correlated`] keeps two counts in one word. This many low bits count the pairs of passing
-/// columns that share a run, and the bits above them count the passing columns.
+/// The width of the lower of the two counts that [`is_sample_correlated`] packs into one word. The upper
+/// count is the number of sampled values that pass the bound, and the lower count is the number of ordered
+/// pairs of them that share a run.
 const PAIR_COUNT_BITS: u32 = 18;
 
 /// Returns whether the sampled keys that pass the bound share a run more often than chance explains.
 ///
 /// A thread samples four keys per round, but keeps only a few values, its *columns*. Each column is the best
 /// of several of the thread's keys. `passing` is the number of this thread's columns that pass the bound, and
-/// `runs` is the number of runs in the first round.
+/// `runs` is the number of runs that the whole block samples in its first round.
 ///
 /// If the keys are independent and n columns pass, about n² / `runs` ordered pairs of them belong to the
 /// lanes of the same run. The threshold adds a margin, so that only about one sample of independent keys in

@@ -7,13 +7,13 @@
 //!
 //! * A bound that is too tight leaves too few items in the slab. The blocks therefore [check their
 //!   sample](correlation) first, and take a sparser second sample if the first one fails the check.
-//! * If the bound is too loose, or a block finds a NaN on the fast path, that block starts a
+//! * A block that gets too many candidates from a loose bound, or finds a NaN on the fast path, starts a
 //!   [recovery](super::memory::RecoveryState). It selects from its own pieces, and contributes at most `k`
 //!   items, for which the slab always has space. By our estimate, up to about 1 of 100 second samples give
 //!   too loose a bound.
 //!
-//! A sample that passes the check still gives too tight a bound in about 1 of 10,000 rows, and always does
-//! for adversarial keys. Only then does the last block read the whole row alone.
+//! A sample that the check accepts still gives too tight a bound in about 1 of 10,000 rows, and always does
+//! for adversarial keys. The last block then reads the whole row alone.
 //!
 //! The blocks coordinate through the slab's *counter set*, two words that must start at zero. If the lengths
 //! change during a launch, the blocks can disagree about which of them is last, so none of them can be
@@ -42,13 +42,13 @@ const CANDIDATE_INCREMENT: u32 = ServingPlan::MAX_PARTS_PER_ROW + 1;
 /// The length of the last block's search for ties, in keys per thread.
 ///
 /// If many keys tie with the k-th key, the last block searches the row for the ties that it needs, starting
-/// at the end that the tie-break prefers. The blocks first check with a sample that this many keys contain
-/// enough ties. A recovery stops searching after this many keys.
+/// at the end that the tie-break prefers. The blocks first check with a sample that a search of this length
+/// will find enough ties. A recovery never searches further.
 pub(super) const TIE_SEARCH_KEYS_PER_THREAD: u32 = 48;
 
-/// The candidate count that a recovering block reports. No block's shared memory holds that many, so the last
-/// block then recovers too. The count is still small enough that [`FINISHED_BLOCKS_WORD`] does not overflow
-/// if all blocks report it.
+/// The candidate count that a block reports to [`publish_to_slab`] after it has had to select from its own
+/// pieces. No block's shared memory holds that many, so the last block then recovers too. The count is still
+/// small enough that [`FINISHED_BLOCKS_WORD`] does not overflow if all blocks report it.
 pub(super) const TOO_MANY_CANDIDATES: u32 = u32::MAX / CANDIDATE_INCREMENT / CANDIDATE_INCREMENT;
 /// What [`publish_to_slab`] returns in all blocks but the last.
 pub(super) const NOT_LAST_BLOCK: u32 = u32::MAX;
@@ -75,8 +75,8 @@ pub(super) fn unpack_entry(entry: u64) -> (u32, u32, bool) {
 /// Returns which piece of a round this block reads. A *round* is `block_count` consecutive pieces of the row,
 /// one for each block.
 ///
-/// The assignment is rotated by a hash of `seed`. Callers vary the seed from round to round, so that periodic
-/// keys cannot put all the best keys into one block.
+/// The assignment is rotated by a hash of `seed`. All blocks must pass the same seed for a round. Callers
+/// vary it between rounds, so that periodic keys cannot put all the best keys into one block.
 #[inline(always)]
 pub(super) fn piece_in_round(RowReader { rank, block_count }: RowReader, seed: u32) -> u32 {
     // The multiplier is a prime near 2^32 divided by the golden ratio, as in Fibonacci hashing.
@@ -159,7 +159,8 @@ pub(super) unsafe fn slab_entry_count(
     state: &SplitRowState,
 ) -> u32 {
     let counters = slab_counters(params, state.slab_index.get().load(0), state.counter_set.get().load(0));
-    // Adding 0 reads the counter atomically.
+    // Adding 0 reads the counter atomically. The counter also includes any entries that did not fit in the
+    // slab, so it is clamped.
     counters.fetch_add_in_grid(RESERVED_SLOTS_WORD, 0).min(row_slab(params, block_count, state).len() as u32)
 }
 
@@ -168,6 +169,7 @@ pub(super) unsafe fn slab_entry_count(
 #[inline(always)]
 pub(super) fn candidates_fit(plan: &ServingPlan, block_count: u32, count: u32) -> bool {
     // A block's portion is `slab_capacity_per_part` entries, plus an equal share of `slab_capacity`.
+    // Multiplying the excess by `block_count` avoids a division, and `&` instead of `&&` avoids a branch.
     (count <= plan.candidate_capacity())
         & (count.saturating_sub(plan.slab_capacity_per_part).wrapping_mul(block_count) <= plan.slab_capacity)
 }
