@@ -1,7 +1,8 @@
 //! Fully sorts rows of up to 256 keys in registers, and writes the first k keys of each row. The time hardly
 //! depends on k.
 //!
-//! A warp works on a *tile* of 512 *slots*, which holds anything from 2 rows of 256 keys to 128 rows of 4.
+//! A warp works on a *tile* of 512 *slots*, each of which holds one key. A row's length is rounded up to a
+//! power of two, so a tile has room for 2 rows of 256 keys, or 128 rows of 3 or 4.
 //!
 //! 1. *Load* the keys with coalesced accesses. The number of a slot within its row is its *position*. A row
 //!    is loaded in reverse if larger indices win ties, so a smaller position always wins a tie.
@@ -13,6 +14,8 @@
 //!    These three values fit in one word, so the second sort is exact for any keys.
 //! 4. *Reorder.* If the output order differs from the order used for selecting, a final sort produces it.
 //! 5. *Write* the items with coalesced accesses.
+//!
+//! The sorts are skipped if all keys are selected and the output need not be sorted.
 //!
 //! Each key is loaded once. If the keys change while the kernel runs, the result is wrong, but no access is
 //! out of bounds.
@@ -53,7 +56,8 @@ pub unsafe fn run<K: Key<Ordered = u32>>(params: &KernelParams) {
     // The mask with which the reorder step has XORed the positions, if that step has run.
     let mut position_flip = 0;
     if tile.selected_per_row < tile.row_len || params.flags.contains(Flags::SORTED) {
-        // A narrower key leaves enough free bits in its word for the position.
+        // The position overwrites the lowest bits of a 32-bit key. A narrower key leaves enough free bits in
+        // its word.
         let mut has_lost_bits = K::BYTES == 4;
         let mut is_reorder_pending = needs_reorder(params.flags, tile.is_reversed);
         // All sorts share one loop, because a copy of the network for each would overflow the instruction

@@ -1,12 +1,13 @@
 //! The sorting network, which sorts the [words](super::words) in a warp's registers. Each lane first sorts
-//! its own words with Batcher's odd-even merges, which need the fewest comparators. The lanes' sorted runs
-//! are then combined with bitonic merges, in which every word has a partner in every step.
+//! its own words with Batcher's odd-even merges, which need the fewest comparators. The lanes' sorted
+//! sequences, or *runs*, are then combined with bitonic merges, in which every word has a partner in every
+//! step.
 
 use super::tile::SLOTS_PER_LANE;
 use crate::arch::{opaque, thread, warp};
 
-/// Sorts each aligned run of `len` slots of the warp in ascending order. `len` is a power of two up to 512,
-/// and each lane's `words` occupy adjacent slots.
+/// Divides the warp's 512 slots into groups of `len` adjacent slots, and sorts each group in ascending order.
+/// `len` is a power of two up to 512, and each lane's `words` occupy adjacent slots.
 ///
 /// # Safety
 ///
@@ -34,7 +35,8 @@ pub(super) unsafe fn sort(words: &mut [u32; SLOTS_PER_LANE], len: u32) {
     }
 }
 
-/// Sorts each aligned run of `len` words of this lane. If `len` exceeds the lane's 16 words, it sorts all 16.
+/// Sorts each group of `len` adjacent words of this lane. If `len` exceeds the lane's 16 words, it sorts all
+/// 16.
 #[inline(always)]
 fn sort_within_lane(words: &mut [u32; SLOTS_PER_LANE], len: u32) {
     const { assert!(SLOTS_PER_LANE == 16) };
@@ -44,7 +46,8 @@ fn sort_within_lane(words: &mut [u32; SLOTS_PER_LANE], len: u32) {
     merge_odd_even::<8>(words, len);
 }
 
-/// Merges pairs of sorted runs of `RUN` words. Does nothing if the runs already have the target length `len`.
+/// Merges pairs of sorted runs of `RUN` words. Does nothing if `RUN` is at least `len`, the length of the
+/// runs that the whole sort must produce.
 #[inline(always)]
 fn merge_odd_even<const RUN: usize>(words: &mut [u32; SLOTS_PER_LANE], len: u32) {
     if len <= RUN as u32 {

@@ -39,8 +39,8 @@ pub(super) struct NetworkTile<'p, K> {
     /// Whether each row is loaded in reverse, so that its last key has position 0 and larger indices win
     /// ties.
     pub(super) is_reversed: bool,
-    /// The ordered key in each slot. After the sort, this array holds the sorted [words](super::words)
-    /// instead.
+    /// The ordered key in each slot. Before the output is written, the lanes overwrite this array with their
+    /// sorted [words](super::words).
     pub(super) words: Shared<u32>,
     /// The original key in each slot.
     keys: Shared<K>,
@@ -75,7 +75,7 @@ impl<'p, K: Key<Ordered = u32>> NetworkTile<'p, K> {
         }
     }
 
-    /// Returns the mask that extracts the position from a slot number or from a word.
+    /// Returns the mask that extracts the position within the row from a slot number or from a word.
     #[inline(always)]
     pub(super) fn position_mask(&self) -> u32 {
         1u32.wrapping_shl(self.position_bits) - 1
@@ -94,6 +94,7 @@ impl<'p, K: Key<Ordered = u32>> NetworkTile<'p, K> {
         if self.is_reversed { self.row_len.wrapping_sub(1).wrapping_sub(position) } else { position }
     }
 
+    /// Returns the segment for `row`, which counts from the tile's first row.
     #[inline(always)]
     fn segment(&self, row: u32) -> Segment<'p, K> {
         // SAFETY: the caller of `new` guarantees that `params` is host-checked and describes live device
@@ -211,8 +212,9 @@ impl<'p, K: Key<Ordered = u32>> NetworkTile<'p, K> {
     /// items.
     #[inline(always)]
     fn for_each_item(&self, position_flip: u32, write: impl Fn(Segment<'p, K>, u32, u32, K)) {
-        // An item's row is `item / selected_per_row`. Divide by multiplying with a fixed-point reciprocal.
-        // This is exact for a dividend below 2^9 and a divisor of up to 2^8.
+        // `item` numbers the selected items of all the tile's rows, so its row is `item / selected_per_row`.
+        // Divide by multiplying with a fixed-point reciprocal. This is exact for a dividend below 2^9 and a
+        // divisor of up to 2^8.
         const FRACTION_BITS: u32 = 20;
         let reciprocal = (1 << FRACTION_BITS) / self.selected_per_row.max(1) + 1;
         for item in strided(thread::lane(), self.row_count * self.selected_per_row, WARP_SIZE) {

@@ -8,8 +8,8 @@ use crate::primitives::ordered_key::Key;
 use crate::primitives::warp_exclusive_sum;
 use cluster_topk_abi::policy::NetworkPolicy;
 
-/// The words in one lane's adjacent slots. After a sort, the slot at position `r` of a row holds the word of
-/// rank `r`.
+/// The words in one lane's adjacent slots. After a sort, slot `r` of a row holds the row's word of rank `r`.
+/// The position inside a word still says from which slot its key came.
 pub(super) struct LaneWords {
     words: [u32; SLOTS_PER_LANE],
     /// The mask of the low bits of a word, which hold the position of its key.
@@ -67,8 +67,8 @@ impl LaneWords {
 
     /// Checks whether the key bits that the positions have overwritten, the *lost bits*, could change which
     /// keys are selected, or their order. If so, replaces the words with words that order the keys exactly,
-    /// and returns `true`. The words must be sorted before this call, and must be sorted again if it returns
-    /// `true`.
+    /// and returns `true`. The keys must have 32 bits. The words must be sorted before this call, and must be
+    /// sorted again if it returns `true`.
     ///
     /// # Safety
     ///
@@ -78,6 +78,8 @@ impl LaneWords {
         &mut self,
         tile: &NetworkTile<'_, K>,
     ) -> bool {
+        // Lane 31 has no next lane and gets a meaningless word. That is harmless, because no key follows its
+        // last slot.
         let next_lane_first_word = warp::shuffle(warp::FULL_MASK, self.words[0], thread::lane() + 1);
         // A *run* is a sequence of words that differ only in their positions. Flag the last slot of each run.
         let mut run_ends = 0u32;
@@ -110,8 +112,8 @@ impl LaneWords {
         true
     }
 
-    /// Returns a bitmask of this lane's slots whose position is below `end`. `end` must be less than the
-    /// number of slots per row.
+    /// Returns a bitmask of this lane's slots that are among the first `end` slots of their row. `end` must
+    /// be less than the number of slots per row.
     #[inline(always)]
     fn mask_positions_below(&self, end: u32) -> u32 {
         let mut bits = first_slots_mask(end.saturating_sub(blocked_slot(0) & self.position_mask));

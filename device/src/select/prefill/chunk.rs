@@ -23,7 +23,7 @@ const BYTE_LOW_BITS: u32 = 0x0101_0101;
 const BYTE_HIGH_BITS: u32 = 0x8080_8080;
 
 /// Compares the 32 codes of `chunk` with `splitter_code`. Positions outside the row are clear in both masks.
-/// A counting pass must have stored the codes, and a barrier must have followed it.
+/// `chunk` must be below the row's `chunk_count`, and a [counting pass](super::count) must have finished.
 #[inline(always)]
 pub(super) fn compare_with_splitter<K: Key, const THREADS: u32>(
     row: &PrefillRow<K, THREADS>,
@@ -42,6 +42,8 @@ pub(super) fn compare_with_splitter<K: Key, const THREADS: u32>(
     let worse = pack_high_bits(words.map(|word| byte_carries(word, complement, 0)));
     let equal_or_worse = pack_high_bits(words.map(|word| byte_carries(word, complement, BYTE_LOW_BITS)));
 
+    // The mask of the chunk's positions before the end of the row. A shift by 32 or more gives 0, so the mask
+    // is full unless the row ends inside this chunk.
     let before_end = !u32::MAX.unbounded_shl(row.end - first_position);
     let in_row = if chunk == 0 { before_end & u32::MAX << row.start } else { before_end };
     ChunkMasks { better: in_row & !equal_or_worse, in_splitter: in_row & equal_or_worse & !worse }

@@ -17,8 +17,8 @@ use cluster_topk_abi::policy::PrefillMemory;
 /// The code of the worst bucket.
 pub(super) const MAX_CODE: u32 = PrefillMemory::BUCKETS - 1;
 
-/// Maps floating-point keys to buckets of equal width, by a linear function of their value. The first pass
-/// uses this encoder. It does not order NaNs correctly.
+/// Maps floating-point keys to buckets of equal width, by a linear function of their value. The first
+/// [counting pass](super::count) of a row uses this encoder. It does not order NaNs correctly.
 #[derive(Clone, Copy)]
 pub(super) struct FloatEncoder {
     scale: f32,
@@ -53,8 +53,8 @@ impl FloatEncoder {
         Self { scale: f32::from_bits(packed as u32), offset: f32::from_bits((packed >> 32) as u32) }
     }
 
-    /// Computes an encoder from 128 sampled keys. Each lane loads four adjacent keys, and the lanes are
-    /// spread evenly over the row.
+    /// Computes an encoder from 128 sampled keys. Each lane loads a vector and uses its first four keys, and
+    /// the lanes are spread evenly over the row.
     ///
     /// # Safety
     ///
@@ -82,7 +82,8 @@ impl FloatEncoder {
         // no selected key. The range can then end at the worst of the lanes' best keys, and still include the
         // k-th key.
         let worst = if 4 * row.k <= row.end { best } else { a.max(b).max(c.max(d)) };
-        // Ignore huge values, which mask keys or force their selection, because they would stretch the range.
+        // Models use huge values to mask keys or to force their selection, and those would stretch the range.
+        // A lane replaces such a value with the opposite extreme, which does not affect the reduction.
         let best = if best > -params.huge_magnitude { best } else { params.huge_magnitude };
         let worst = if worst < params.huge_magnitude { worst } else { -params.huge_magnitude };
         let best = from_sortable_bits(warp::reduce_min(warp::FULL_MASK, to_sortable_bits(best)));
@@ -102,7 +103,7 @@ impl FloatEncoder {
         if is_usable { Self { scale: sign * scale, offset } } else { Self { scale: sign, offset: 0.5 } }
     }
 
-    /// Returns the code of `key`.
+    /// Returns the code of `key`, which is the number of its bucket.
     ///
     /// The first multiply-add maps the key to the range from 0 to 1. The second multiplies by the subnormal
     /// float whose bits are `MAX_CODE`. The bits of a subnormal float are proportional to its value, so the

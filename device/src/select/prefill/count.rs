@@ -18,8 +18,8 @@ pub(super) struct PrefillCountPass<'r, K, const THREADS: u32, const VECTORS_IN_F
     /// The 16-byte vectors of keys that this thread has loaded and will count next.
     batch: [Vec16; VECTORS_IN_FLIGHT],
     /// The position of this thread's edge key. *Edge keys* are the few keys at either end of the row that are
-    /// not part of a whole vector. The first threads get one each, and the other threads get a position past
-    /// the end.
+    /// not part of a whole vector. Thread `i` gets edge key `i`. If there is no such key, the position is
+    /// past the end of the row.
     edge_position: u32,
     /// The bits of this thread's edge key, in the highest bits of the word.
     edge_key: u32,
@@ -92,7 +92,7 @@ impl<'r, K: Key, const THREADS: u32, const VECTORS_IN_FLIGHT: usize>
             has_nan |= key.is_nan();
             encoder.encode(key)
         };
-        // Each key type gets its own copy of the loop, which avoids a branch per key.
+        // `f16` and `bf16` keys each get their own copy of the loop, which avoids a branch per key.
         if has_f16_keys::<K>(&row.params()) {
             self.count_and_store_codes(|bits| code_of(bits, true));
         } else {
@@ -142,6 +142,7 @@ impl<'r, K: Key, const THREADS: u32, const VECTORS_IN_FLIGHT: usize>
             let codes = memory.codes.slice(self.first_vector * Self::KEYS_PER_VECTOR, u32::MAX);
             for i in 0..VECTORS_IN_FLIGHT {
                 let vector_offset = i as u32 * THREADS;
+                // The batch's first vector is already known to be inside the row.
                 if i > 0 && vector_offset >= end - self.first_vector {
                     break;
                 }
@@ -174,7 +175,8 @@ impl<'r, K: Key, const THREADS: u32, const VECTORS_IN_FLIGHT: usize>
         let remaining_vectors = self.row.whole_vectors().end.saturating_sub(self.first_vector);
         for i in 0..VECTORS_IN_FLIGHT {
             let vector_offset = i as u32 * THREADS;
-            // The load happens only if `vector_offset < remaining_vectors`.
+            // This overwrites `batch[i]` if `vector_offset < remaining_vectors`, and otherwise loads nothing.
+            // "Reload" refers to the registers; the pass reads each key once.
             keys.reload16_if_below(
                 (vector_offset * Self::KEYS_PER_VECTOR).into(),
                 vector_offset,

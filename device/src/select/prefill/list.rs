@@ -36,6 +36,8 @@ pub(super) unsafe fn build_from_bitmap<K: Key, const THREADS: u32>(row: &Prefill
     let is_dense = DENSE_SELECTION_RATIO * row.k > row.end;
     for chunk in row.thread_chunks().rev() {
         let bits = memory.bitmap.load(chunk);
+        // The index at bit 0 of the chunk. In chunk 0 it can be a wrapped negative number, but the bits
+        // before the row's first key are clear.
         let first_index = (CHUNK_KEYS * chunk).wrapping_sub(row.start);
         if bits == u32::MAX {
             prepend_full_chunk(&mut cursor, first_index);
@@ -50,9 +52,9 @@ pub(super) unsafe fn build_from_bitmap<K: Key, const THREADS: u32>(row: &Prefill
 
 /// Prepends all 32 indices of a [chunk](super::chunk), starting at `first_index`, before `cursor`.
 ///
-/// If a long run of keys is selected, the lanes' parts of the list all start in the same bank of shared
-/// memory. To avoid bank conflicts, each lane starts two keys after the previous lane, because a bank holds
-/// two 16-bit indices.
+/// If many adjacent keys are selected, the lanes' parts of the list can start in the same bank of shared
+/// memory. To avoid bank conflicts, each lane stores its indices in a rotated order, starting two indices
+/// after the previous lane. A bank holds two 16-bit indices.
 #[inline(always)]
 fn prepend_full_chunk(cursor: &mut Shared<u16>, first_index: u32) {
     // `opaque` keeps the compiler from hoisting this work, which would slow down rows without a full chunk.
@@ -71,6 +73,7 @@ fn prepend_full_chunk(cursor: &mut Shared<u16>, first_index: u32) {
 #[inline(always)]
 fn prepend_dense_chunk(cursor: &mut Shared<u16>, first_index: u32, bits: u32) {
     for bit in (0..CHUNK_KEYS).rev() {
+        // `prepend_if` stores if its first argument is nonzero.
         cursor.prepend_if(bits & 1 << bit, first_index.wrapping_add(bit));
     }
 }

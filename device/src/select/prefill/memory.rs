@@ -16,11 +16,13 @@ pub(super) struct PrefillSharedMemory {
     pub(super) collected_count: Shared<u32>,
     /// The number of threads that have seen a NaN.
     pub(super) nan_thread_count: Shared<u32>,
-    /// The scale and the offset of the first pass's encoder, which warp 0 publishes here.
+    /// The scale and the offset of the [`FloatEncoder`](super::code::FloatEncoder), which warp 0 publishes
+    /// here.
     pub(super) float_encoder: Shared<u64>,
     /// Scratch memory for block-wide prefix sums.
     pub(super) scan_scratch: Shared<u32>,
-    /// Ordered keys sampled from the splitter, from which the next pass chooses its buckets.
+    /// Ordered keys sampled from the splitter, from which a [narrowing pass](super::narrow) chooses its
+    /// buckets.
     pub(super) sample: Shared<u32>,
     /// The splitter's keys while they are [ranked](super::rank).
     pub(super) splitter_items: Shared<u64>,

@@ -1,6 +1,6 @@
 //! The kernel for the prefill phase of a language model, whose calls select a large fraction of the keys from
 //! thousands of rows of floats. Such a call is limited by memory bandwidth and instruction throughput, so the
-//! kernel reads each row once and does little work per key.
+//! kernel normally reads each row once and does little work per key.
 //!
 //! A small block handles one [`row`]. Instead of the keys, it stores one byte per key: the key's [`code`],
 //! which is the number of its bucket. The block's work is proportional to the row's length, and it needs so
@@ -16,10 +16,11 @@
 //! | convert the bitmap to indices, which come out in ascending order | [`list`] |
 //! | translate the indices and write them | [`output`] |
 //!
-//! If the row has a NaN, or the splitter is *overfull* (it has too many keys to rank), further passes
-//! [`narrow`] the splitter. If it is still overfull after that, all of its keys are equal, and [`ties`]
-//! selects among them by index. The kernel therefore needs no fallback. It always breaks ties by index, so it
-//! selects the same keys whether or not the call asks for a deterministic result.
+//! Reading and counting is one *counting pass*. If the row has a NaN, or the splitter is *overfull* (it has
+//! too many keys to rank), further passes [`narrow`] the splitter. If it is still overfull after that, all of
+//! its keys are equal, and [`ties`] selects among them by index. The kernel therefore never falls back to
+//! another algorithm. It always breaks ties by index, so it selects the same keys whether or not the call
+//! asks for a deterministic result.
 //!
 //! If the keys change while the kernel runs, the result is arbitrary. But a pass counts exactly the codes
 //! that it stores, so the bitmap always has `k` bits set, and no access is out of bounds.

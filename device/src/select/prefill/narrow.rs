@@ -1,5 +1,6 @@
 //! Further counting passes for a row that has a NaN, or whose splitter (the k-th key's bucket) has too many
-//! keys to rank. These passes compute the codes from ordered keys, using an [`IntegerEncoder`].
+//! keys to rank. These passes compute each key's *code*, the number of its bucket, from its ordered key,
+//! using an [`IntegerEncoder`].
 //!
 //! The first two of these passes spread their buckets over the range of a sample of the splitter's keys. One
 //! such pass is enough for nearly every row, even if most keys are masked or equal. If the samples are
@@ -39,6 +40,7 @@ pub(super) unsafe fn refine_splitter<K: Key, const THREADS: u32>(
     let mut known_range = PrefillKeyRange { min: 0, max: u32::MAX >> PrefillRow::<K, THREADS>::UNUSED_BITS };
     let mut passes = 0;
     loop {
+        // Every pass takes a sample, although only the first `MAX_SAMPLED_PASSES` use it.
         let sample_size = take_sample(row, splitter);
         block::sync();
         let pass = PrefillCountPass::<K, THREADS, VECTORS_IN_FLIGHT>::begin(row);
@@ -71,8 +73,8 @@ pub(super) unsafe fn refine_splitter<K: Key, const THREADS: u32>(
 /// Stores a sample of the splitter's ordered keys in shared memory, and returns the size of the sample.
 ///
 /// The splitter's keys get consecutive numbers, in an arbitrary order. The sample has one key for each number
-/// that is a multiple of a fixed step. `collected_count` must still be 0, as the last counting pass has left
-/// it.
+/// that is a multiple of `step`, a power of two that is large enough for the sample to fit. `collected_count`
+/// must still be 0, as the last counting pass has left it.
 #[inline(always)]
 fn take_sample<K: Key, const THREADS: u32>(row: &PrefillRow<K, THREADS>, splitter: PrefillSplitter) -> u32 {
     begin_stage!("sample again");

@@ -19,7 +19,7 @@ use cluster_topk_abi::params::{Flags, IndexMapForm, PrefillIndexMap, PrefillPara
 const ITEMS_IN_FLIGHT: usize = 4;
 
 /// Prefetches the first entries of the row's page table, so that they are cached by the time the selected
-/// indices are translated. Does nothing unless the index map has the form [`IndexMapForm::PageTable`].
+/// indices are translated. Does nothing unless the index map is an [`IndexMapForm::PageTable`].
 #[inline(always)]
 pub(super) fn prefetch_page_table<K: Key, const THREADS: u32>(row: &PrefillRow<K, THREADS>) {
     let params = &row.params();
@@ -90,7 +90,7 @@ fn write_indices<K: Key, const THREADS: u32, I: Scalar>(row: &PrefillRow<K, THRE
             })
         });
     } else {
-        // Any other index map takes the general code, one item at a time.
+        // Any other index map is applied by `SegmentIndexMap`, one item at a time.
         let map = SegmentIndexMap::new(&call.options.index_map, row::block_row_index(params).into());
         write_items::<K, THREADS, I, 1>(row, out, |index| I::truncate(map.map_indices([index])[0] as u64));
     }
@@ -150,6 +150,7 @@ fn write_items<K: Key, const THREADS: u32, T: Scalar, const BATCH: usize>(
     let list = row.memory().index_list;
     let count = row.selected_count();
     let step = BATCH as u32 * THREADS;
+    // The items that fill whole batches in every thread. The second loop writes the rest one by one.
     let batched_count = if BATCH == 1 { 0 } else { count - count % step };
     for first_slot in strided(thread::index(), batched_count, step) {
         let (list, out) = (list.slice(first_slot, step), out.slice(first_slot.into(), step.into()));
@@ -169,6 +170,7 @@ fn fill_padding<K: Key, const THREADS: u32, T: Scalar>(
     out: Global<T>,
     fill_bits: u64,
 ) {
+    // `fill_len` is the padded length of the row, or 0 if the call asks for no padding.
     let mut slot = u64::from(row.selected_count() + thread::index());
     while slot < row.params().fill_len {
         out.store(slot, T::truncate(fill_bits));

@@ -26,8 +26,8 @@ const ITEMS_PER_STEP: u32 = PrefillMemory::ITEMS_PER_COMPARE_STEP;
 ///
 /// # Safety
 ///
-/// All threads of the block must call this together, with the splitter that the latest pass found. The
-/// splitter must not be overfull.
+/// All threads of the block must call this together, with the splitter that the latest counting pass found.
+/// The splitter must not be [overfull](PrefillSplitter::is_overfull).
 #[inline(always)]
 pub(super) unsafe fn select_by_ranking<K: Key, const THREADS: u32>(
     row: &PrefillRow<K, THREADS>,
@@ -67,7 +67,8 @@ fn collect_splitter_positions<K: Key, const THREADS: u32>(
 }
 
 /// Replaces each position in `splitter_items` with the item for the key at that position. This is a separate
-/// step so that all loads are in flight at once. The array is padded with items that are worse than any key.
+/// step so that all loads are in flight at once. The array is padded with items that are worse than any key,
+/// because ranking reads [`ITEMS_PER_STEP`] items at a time.
 #[inline(always)]
 fn load_splitter_items<K: Key, const THREADS: u32>(row: &PrefillRow<K, THREADS>, splitter: PrefillSplitter) {
     begin_stage!("rank");

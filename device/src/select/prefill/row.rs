@@ -26,8 +26,8 @@ pub(super) struct PrefillRow<K, const THREADS: u32> {
     pub(super) end: u32,
     /// The number of keys to select. It may exceed the row's length.
     pub(super) k: u32,
-    /// The low 32 bits of this row's entry in the [index map](PrefillParams::map). The entry is either an
-    /// offset or the number of a row of the page table.
+    /// The low 32 bits of this row's entry in the [index map](PrefillParams::map), which translates the
+    /// output indices. The entry is either the offset to add, or the row of the page table to use.
     pub(super) map_entry_low: u32,
 }
 
@@ -85,8 +85,8 @@ impl<K: Key, const THREADS: u32> PrefillRow<K, THREADS> {
         0 < self.k && self.k < self.len()
     }
 
-    /// Returns the numbers of the vectors that are entirely inside the row. If there are none, the range's
-    /// start may be greater than its end.
+    /// Returns the range of the vectors that are entirely inside the row. Vector 0 starts at position 0. If
+    /// there are none, the range's start may be greater than its end.
     #[inline(always)]
     pub(super) fn whole_vectors(&self) -> Range<u32> {
         u32::from(self.start != 0)..self.end / Self::KEYS_PER_VECTOR
@@ -148,8 +148,8 @@ unsafe fn load_row_extent(params: &PrefillParams, row_index: u32) -> (u64, u32) 
     let (starts, lengths) = (ScalarReader::new(rows.starts), ScalarReader::new(rows.lengths));
     let lengths_are_ends = call.flags.contains(Flags::LENGTHS_ARE_ENDS);
     let row_offset = u64::from(row_index) * call.segment_stride;
-    // Starts and lengths with 64 bits need the general code. In the branch for 32 bits, `non_negative_word`
-    // turns a negative value into 0.
+    // `has_wide_scalars` means that the starts or the lengths have 64 bits. In the branch for 32 bits,
+    // `non_negative_word` turns a negative value into 0.
     let (first, len) = if rows.has_wide_scalars != 0 {
         let [start, len] = load_start_and_len(
             [starts, lengths],

@@ -10,7 +10,7 @@ use cluster_topk_abi::policy::PrefillMemory;
 /// The histogram bucket that contains the k-th key.
 #[derive(Clone, Copy)]
 pub(super) struct PrefillSplitter {
-    /// The number of the bucket, which is the code of all of its keys.
+    /// The number of the bucket, which is the [code](super::code) of all of its keys.
     pub(super) code: u32,
     /// The number of keys in the bucket.
     pub(super) key_count: u32,
@@ -24,8 +24,8 @@ impl PrefillSplitter {
     ///
     /// # Safety
     ///
-    /// All lanes of a warp must call this together, after a counting pass. [`PrefillRow::needs_selection`]
-    /// must be true.
+    /// All lanes of a warp must call this together, after a [counting pass](super::count).
+    /// [`PrefillRow::needs_selection`] must be true.
     #[inline(always)]
     pub(super) unsafe fn find<K: Key, const THREADS: u32>(row: &PrefillRow<K, THREADS>) -> Self {
         begin_stage!("splitter");

@@ -15,7 +15,7 @@ use cluster_topk_abi::params::Flags;
 ///
 /// # Safety
 ///
-/// All threads of the block must call this together, with the splitter that the latest pass found.
+/// All threads of the block must call this together, with the splitter that the latest counting pass found.
 #[inline(always)]
 pub(super) unsafe fn select_preferred<K: Key, const THREADS: u32>(
     row: &PrefillRow<K, THREADS>,
@@ -29,8 +29,8 @@ pub(super) unsafe fn select_preferred<K: Key, const THREADS: u32>(
         .map(|chunk| chunk::compare_with_splitter(row, chunk, splitter.code).in_splitter.count_ones())
         .sum();
 
-    // The *cut* divides the ties, in index order, into two parts. The first `cut` ties are selected, or all
-    // ties after them if larger indices are preferred.
+    // The *cut* divides the ties, in index order, into two parts. `cut` is the size of the first part. The
+    // first part is selected, or the second if larger indices are preferred.
     let cut =
         if prefers_larger { splitter.key_count - splitter.selected_count } else { splitter.selected_count };
     // The number of ties between the start of this thread's next chunk and the cut.

@@ -1,21 +1,25 @@
 //! Assigns rows to blocks, for launches in which the assignment depends on the row lengths.
 //!
-//! Both kernels call [`list_jobs`] once, and [`next_job`] after each job. A *job* is a block's work on one
-//! row.
+//! In such a launch, each block calls [`list_jobs`] once, and [`next_job`] after each job. A *job* is a
+//! block's work on one row.
 //!
-//! In a *divided* launch, several blocks may share a long row. Every block reads all lengths and computes the
-//! same assignment:
+//! In a *divided* launch, several blocks may share a row that is *long*, which means
+//! [long enough to be split](LengthSurvey::is_long). Every block reads all lengths and computes the same
+//! assignment:
 //!
 //! 1. Some blocks are reserved for the short rows.
 //! 2. The *quota* is the total length of the long rows, divided by the number of blocks that are not
-//!    reserved.
-//! 3. A row of two quotas or more is *split* into *parts*. It gets one block for each whole quota, and these
-//!    blocks get no other work, so no row has to wait until a split row is finished.
+//!    reserved. It is at least the total length of all rows divided by the number of all blocks.
+//! 3. A long row of two quotas or more is *split* into *parts*. It gets one block for each whole quota,
+//!    subject to a minimum part length and a maximum number of parts. These blocks get no other work, so no
+//!    row has to wait until a split row is finished.
 //! 4. The rows that stay whole are dealt out to the remaining blocks, alternately in ascending and descending
 //!    block order.
 //!
-//! In a launch that is not divided, each block reads the lengths of a range of adjacent rows, and takes the
-//! rows that are long enough. Shorter rows are left to another launch.
+//! In a launch that is not divided, each block reads the lengths of a range of adjacent rows, and selects
+//! from those rows itself.
+//!
+//! In both cases, rows that are shorter than the plan's `min_len` are left to another launch.
 
 use super::extent::RowExtent;
 use super::group::ServingGroup;
@@ -29,7 +33,8 @@ use crate::primitives::{strided, warp_inclusive_sum};
 use cluster_topk_abi::params::{ServingParams, ServingPlan, SmemSpan};
 use cluster_topk_abi::policy::ServingMemory;
 
-/// Fills the unused entries of a block's list of rows.
+/// Fills the unused entries of a block's list of rows. As a job index, it means that the block does not work
+/// on the row.
 const NO_ROW: u32 = u32::MAX;
 /// Lengths are summed in *units* of this many keys.
 const KEYS_PER_UNIT: u32 = 1024;
@@ -58,7 +63,8 @@ impl JobQueue {
 ///
 /// # Safety
 ///
-/// All threads of the block must call this together, after [`list_jobs`].
+/// All threads of the block must call this together, after [`list_jobs`] has returned true. `params` must
+/// describe live device memory.
 #[inline(always)]
 pub(super) unsafe fn next_job(params: &ServingParams, jobs: &mut JobQueue) -> bool {
     let job_index = jobs.completed_count.get().load(0) + 1;
@@ -171,6 +177,7 @@ impl<'p, const THREADS: u32, const IS_DIVIDED: bool> LengthSurvey<'p, THREADS, I
     /// Otherwise each block examines its own range of rows.
     #[inline(always)]
     fn new(params: &'p ServingParams) -> Self {
+        // `rows_per_scan` counts the rows of one thread in a divided launch, and of one block otherwise.
         let (rows_per_scan, rows) = (params.plan.rows_per_scan, params.call.num_segments);
         if IS_DIVIDED {
             return Self {
@@ -298,8 +305,9 @@ impl<'p, const THREADS: u32, const IS_DIVIDED: bool> LengthSurvey<'p, THREADS, I
         }
     }
 
-    /// Adds to `queue` each of this thread's rows that is assigned to this block. If such a row is the
-    /// block's first job, it also becomes the current job.
+    /// Adds to `queue` each of this thread's rows that is assigned to this block. The block's first job
+    /// becomes the current job, and the others go into the queue's list of rows. In a divided launch, this
+    /// also stores the location of the first job's slab in `split`.
     ///
     /// # Safety
     ///
@@ -350,8 +358,8 @@ impl<'p, const THREADS: u32, const IS_DIVIDED: bool> LengthSurvey<'p, THREADS, I
                     let slab =
                         row.min(earlier_jobs.parts() / 2).min((thread::block_count() / 2).saturating_sub(1));
                     // Each earlier slab takes `slab_capacity` entries, plus `slab_capacity_per_part` for each
-                    // of its row's parts. The limits of `slab` and `first_part` that depend on the block
-                    // count keep the slab inside the workspace if the lengths change during the launch.
+                    // of its row's parts. `slab` and `first_part` are clamped by the block count, which keeps
+                    // the slab inside the workspace if the lengths change during the launch.
                     let first_part =
                         earlier_jobs.parts().min(thread::block_count().saturating_sub(reader.block_count));
                     let plan = &self.params.plan;
@@ -369,11 +377,11 @@ impl<'p, const THREADS: u32, const IS_DIVIDED: bool> LengthSurvey<'p, THREADS, I
 }
 
 /// Fills `jobs` with the rows that are assigned to this block, and makes the first one the current job.
-/// Returns false if the block has no job.
+/// Returns false if the block has no job. In a divided launch, this also initialises `split`.
 ///
 /// # Safety
 ///
-/// All threads of the block must call this together.
+/// All threads of the block must call this together, once. `params` must describe live device memory.
 #[inline(always)]
 pub(super) unsafe fn list_jobs<const THREADS: u32, const IS_DIVIDED: bool>(
     params: &ServingParams,

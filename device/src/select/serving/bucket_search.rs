@@ -1,4 +1,4 @@
-//! Warp-wide searches for the histogram bucket that holds the item of a given rank.
+//! Warp-wide searches for the histogram bucket that holds the key of a given rank.
 
 use super::lane;
 use crate::arch::compare::push_sign_bit;
@@ -25,11 +25,11 @@ pub(super) fn coarse_bucket_count(counts: ReadOnlyShared<u32>, lane: u32, loads_
         .sum()
 }
 
-/// Finds the bucket that holds the item of `rank` (counted from 1) in a histogram with one bucket per lane.
+/// Finds the bucket that holds the key of `rank` (counted from 1) in a histogram with one bucket per lane.
 /// `count` is the count of this lane's bucket.
 ///
-/// If there are fewer than `rank` items, the result's `index` is 32, its `count_before` is the number of all
-/// items, and its `count` is meaningless.
+/// If there are fewer than `rank` keys, the result's `index` is 32, its `count_before` is the number of all
+/// keys, and its `count` is meaningless.
 ///
 /// # Safety
 ///
@@ -43,11 +43,11 @@ pub(super) unsafe fn find_lane_of_rank(count: u32, rank: u32) -> HistogramBucket
     HistogramBucket { index, count_before, count: warp::shuffle(warp::FULL_MASK, count, index) }
 }
 
-/// Finds the bucket that holds the item of `rank` (counted from 1) in a histogram of `32 * N` buckets, where
+/// Finds the bucket that holds the key of `rank` (counted from 1) in a histogram of `32 * N` buckets, where
 /// `N` is the number of buckets per lane: 1, 4 or 8.
 ///
-/// If there are fewer than `rank` items, the result's `index` is `32 * N`, its `count_before` is the number
-/// of all items, and its `count` is meaningless.
+/// If there are fewer than `rank` keys, the result's `index` is `32 * N`, its `count_before` is the number
+/// of all keys, and its `count` is meaningless.
 ///
 /// # Safety
 ///
@@ -63,8 +63,8 @@ pub(super) unsafe fn find_bucket_of_rank<const N: u32>(
     // Each lane takes `N` adjacent buckets. If `N` is 4, the two vectors are the same.
     let vectors = [0, N - 4].map(|offset| counts.load16(N * lane() + offset).0);
     let lane_counts = || (0..N as usize).map(|i| vectors[i / 4][i % 4]);
-    // `remaining` is the number of items between the end of the current bucket and the item of `rank`. It is
-    // negative for that item's bucket and all later ones, so counting the sign bits gives the bucket's index.
+    // `remaining` is the number of keys between the end of the current bucket and the key of `rank`. It is
+    // negative for that key's bucket and all later ones, so counting the sign bits gives the bucket's index.
     let mut remaining = (rank - 1).wrapping_sub(warp_exclusive_sum(lane_counts().sum()));
     let (mut signs, mut min_remaining) = (0, rank - 1);
     for count in lane_counts() {
@@ -73,7 +73,8 @@ pub(super) unsafe fn find_bucket_of_rank<const N: u32>(
         signs = push_sign_bit(signs, f32::from_bits(remaining));
         min_remaining = min_remaining.min(remaining);
     }
-    // A negative `remaining` is huge as a `u32`, so the minimum belongs to the bucket before the item's.
+    // A negative `remaining` is huge as a `u32`, so the minimum belongs to the bucket before the key's. If
+    // the key is in bucket 0, the minimum keeps its initial value.
     let index = N * WARP_SIZE - warp::reduce_add(warp::FULL_MASK, signs.count_ones());
     HistogramBucket {
         index,

@@ -2,9 +2,9 @@
 //! being a cluster. A row that is not split is handled as in [`run`](super::run).
 //!
 //! The blocks of a [split](super::split) row normally write their candidates to the row's *slab* in the
-//! workspace, and the block that finishes last selects from them. If that fails, the job has one of three
-//! more [outcomes](JobOutcome). Each outcome names a step, which either ends the block's job or leads to the
-//! next step:
+//! workspace, and the block that finishes last selects from them. If that fails, the job's
+//! [outcome](JobOutcome) is one of three values that only this kernel uses. Each value names a step, which
+//! either ends the block's job or leads to the next step:
 //!
 //! 1. [`RECOVER_PART`](JobOutcome::RECOVER_PART): a block selects from its own part of the row.
 //! 2. [`RECOVER_SLAB`](JobOutcome::RECOVER_SLAB): the last block selects from the items that all blocks
@@ -22,7 +22,9 @@ use crate::primitives::ordered_key::Key;
 use cluster_topk_abi::params::ServingParams;
 
 impl JobOutcome {
-    /// The other blocks of the row have finished, so this block must run the general path on the whole row.
+    /// This block must run the general path on the whole row, without the help of other blocks. Either the
+    /// row's slab has too few items, or the fast path has given up on a row that fits in this block's
+    /// registers.
     pub(super) const READ_ROW_ALONE: Self = Self(4);
     /// The block cannot write its candidates to the slab, because it has too many or has found a NaN on the
     /// fast path. It must select from its own part of the row, using its

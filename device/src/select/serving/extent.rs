@@ -10,15 +10,16 @@ use cluster_topk_abi::params::{FastPathFlags, FastPathParams, SegmentForm, Servi
 pub(super) struct RowExtent {
     /// The number of keys to skip at the beginning of the input buffer's row. Only the fast path uses it.
     pub(super) start: u32,
-    /// The number of keys that the arguments specify. The row is shorter if it would extend past the end of
-    /// the input buffer.
+    /// The number of keys that the arguments specify, clamped to the call's maximum length. The row is
+    /// shorter if it would extend past the end of the input buffer.
     pub(super) len: u32,
 }
 
 impl RowExtent {
     /// Marks an extent that has not been loaded yet.
     pub(super) const UNKNOWN: Self = Self { start: 0, len: u32::MAX };
-    /// The value of `start` for any start of `u32::MAX` or more.
+    /// The value of `start` for any start of `u32::MAX` or more. The fast path leaves such a row to the
+    /// general path.
     pub(super) const SATURATED_START: u32 = u32::MAX;
 
     #[inline(always)]
@@ -39,7 +40,8 @@ impl RowExtent {
         }
         let call = &params.call;
         let row = u64::from(row);
-        // `derived_size` returns an end offset for `SegmentForm::Windows`, and a length for `Strided`.
+        // `derived_size` returns an end offset for `SegmentForm::Windows`. For `Strided` it returns a length,
+        // so `begin` is 0.
         let end = if call.segment_form == SegmentForm::Offsets {
             read_segment_scalar(&call.offsets, row + 1)
         } else {

@@ -1,8 +1,8 @@
 //! Histogram buckets of equal width for [normalised keys](super).
 //!
-//! The mapping from keys to buckets only has to be monotonic, because the keys in the splitter are ranked
-//! exactly afterwards. An estimate of the keys' range is therefore enough, and computing a key's bucket takes
-//! only two fused multiply-adds.
+//! The mapping from keys to buckets only has to be monotonic, because the keys in the splitter (the k-th
+//! key's bucket) are ranked exactly afterwards. An estimate of the keys' range is therefore enough, and
+//! computing a key's bucket takes only two fused multiply-adds.
 
 use crate::arch::float::{multiply_add, multiply_add_saturated, reciprocal};
 use crate::arch::opaque;
@@ -30,8 +30,8 @@ impl<const COUNT: u32> FastBuckets<COUNT> {
     #[inline(always)]
     pub(super) fn from_max_and_span(max: f32, span: f32, fraction: f32) -> Self {
         let scale = fraction * reciprocal(span);
-        // If `span` is zero, tiny, negative or not finite, use a scale of 1. The limit of 1e38 is just below
-        // the largest `f32`. Any positive scale keeps the keys in order.
+        // If `span` is zero, tiny, negative or not finite, use a scale of 1. A scale of 1e38 or more is
+        // rejected, because it is close to overflowing an `f32`. Any positive scale keeps the keys in order.
         let scale = if scale > 0.0 && scale < 1e38 { scale } else { 1.0 };
         Self { scale, offset: multiply_add(-max, scale, 1.0) }
     }
@@ -67,7 +67,7 @@ impl<const COUNT: u32> FastBuckets<COUNT> {
         Self { scale: f32::from_bits(opaque(self.scale.to_bits())), ..self }
     }
 
-    /// Returns the bucket of `key` plus [`ROUNDING_BIAS`].
+    /// Returns the sum of [`ROUNDING_BIAS`] and the number of the bucket that contains `key`.
     ///
     /// The inner multiply-add maps the key to `x`, clamped to the range from 0 to 1. The outer one computes
     /// `(1 - x) * LAST_BUCKET`, and adding the bias rounds that to an integer.

@@ -12,7 +12,7 @@ pub(super) struct FastSortMemory {
     /// The items that the leader has gathered.
     pub(super) items: SharedRegion<u64>,
     /// The byte offset of the [slot area](crate::select::serving::memory), the large region at the end of
-    /// shared memory. The bucket sort uses it as its buffer.
+    /// shared memory. It holds the [buffer](Self::sort_buffer) of the bucket sort.
     slots_offset: u32,
     pub(super) sample_sort: SampleSortMemory,
 }
@@ -36,7 +36,7 @@ impl SampleSortMemory {
     /// The conditions of [`FastSortMemory::new`] apply.
     #[inline(always)]
     const unsafe fn new() -> Self {
-        // A block has at most 1,024 threads.
+        // A block has at most 1,024 threads, and one in every `SAMPLE_STEP` of their items is sampled.
         let (mut arena, max_sample_len) =
             (SharedArena::PER_PATH, 1024 * SORT_ITEMS_PER_THREAD as u32 / SAMPLE_STEP);
         Self {

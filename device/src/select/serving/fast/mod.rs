@@ -4,18 +4,18 @@
 //!
 //! Both versions count the keys in [`buckets`] of equal width. The bucket that contains the k-th key is the
 //! *splitter*. All keys in better buckets are selected, so only the keys in the splitter need to be ranked.
-//! Those of them that are selected are the *winners*. If the fast path cannot handle a row, such as one with
-//! a NaN, it writes nothing and leaves the row to the general path.
+//! The splitter's keys that are selected are the *winners*. If the fast path cannot handle a row, such as one
+//! with a NaN, it writes nothing and leaves the row to the general path.
 //!
-//! A *plateau* is a key that has too many ties to rank. If the k-th key is a plateau, its ties are taken in
-//! tie-break order instead; see [`plateau`]. For sorted output, the leader finally gathers all items and
-//! [sorts](sorted) them.
+//! A *plateau* is a value that so many keys share that they cannot be ranked. If the k-th key is a plateau,
+//! its ties are taken in tie-break order instead; see [`plateau`]. For sorted output, the group's first
+//! block, its *leader*, finally gathers all items and [sorts](sorted) them.
 //!
 //! The fast path represents a key in two ways:
 //!
 //! * A *normalised key* is an `f32`, negated if the call selects the smallest keys, so larger is better.
-//! * An *item value* is a `u32` for which smaller is better. It is used for [ranking](super::rank) and
-//!   sorting.
+//! * An *item value* is the key as a `u32` for which smaller is better. It is used for [ranking](super::rank)
+//!   and sorting.
 //!
 //! A row is read in aligned vectors of 16 bytes, so its first vector may start with a *head* of keys that do
 //! not belong to the row. A key's *position* counts the head, and its *index* does not.
@@ -78,7 +78,8 @@ pub(super) unsafe fn select_direct<K: Key, const THREADS: u32, const IN_CLUSTER:
     let row_index = ServingGroup::<THREADS, IN_CLUSTER>::cluster_index();
     let mut row = FastRow::<K, THREADS, IN_CLUSTER>::with_early_len(fast_params, parameter, row_index);
     // If `early_load_len` is not 0, `short::select` loads that many keys together with the length. Otherwise
-    // the length is needed first. It is loaded in a branch, so that the other launches do not wait for it.
+    // the length is needed first. It is loaded inside this branch, so that a launch that loads its keys early
+    // does not wait for it.
     if fast_params.early_load_len == 0 {
         let extent = RowExtent::for_fast_row(fast_params, row_index);
         row.len = extent.len;
@@ -126,6 +127,8 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool, 
     memory: &mut ServingBlockMemory,
 ) -> JobOutcome {
     let fast_params = parameter.get().fast_path;
+    // Here the keys are always loaded after the row's extent. The constants let the compiler drop the code
+    // that only `select_direct` needs.
     let fast_params = &FastPathParams {
         early_load_len: 0,
         flags: fast_params.flags.difference(FastPathFlags::DIRECT_ADDRESSING),
@@ -135,8 +138,8 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool, 
     if fast_params.k == 0 {
         return JobOutcome::USE_GENERAL_PATH;
     }
-    // Keep the row's values out of the assembler's few uniform registers, where their loads would not
-    // overlap.
+    // `as_non_uniform` keeps ptxas from putting the row's values into the few uniform registers, where their
+    // loads would not overlap.
     let row_index = as_non_uniform(job.row);
     let mut row = FastRow::<K, THREADS, IN_CLUSTER>::with_early_len(fast_params, parameter, row_index);
     row.load_row_map_entry();

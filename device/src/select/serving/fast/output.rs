@@ -109,7 +109,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> FastRow<'_, K, THREADS,
         let table = unsafe { ScalarReader::new(fast_params.table_entries()) };
         let translation = PageTranslation {
             entries: table.skip_words(u64::from(table_row) * u64::from(fast_params.table_pitch)),
-            // The factor by which an entry is multiplied. An offset is added as it is, so its factor is 1.
+            // `PageTranslation` multiplies each entry by `page_size`. Without a page table the entry is an
+            // offset, which must not be scaled. `page_size` is then 1, although `page_shift` is 31 to put all
+            // indices on page 0.
             page_size: 1u32.wrapping_shl(if self.has_flag(FastPathFlags::PAGE_TABLE) {
                 fast_params.page_shift
             } else {
@@ -124,7 +126,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> FastRow<'_, K, THREADS,
         FastOutput { row: *self, indices: self.output_row(self.fast_params.indices_out) }
     }
 
-    /// Writes `items` to every output that the call has. Loads page entries if the indices are translated.
+    /// Translates the indices of `items`, and writes the items to every output that the call has. Unlike
+    /// [`FastOutput::write_batch`], this loads the page entries itself.
     #[inline(always)]
     pub(super) fn write_generic<const N: usize>(&self, items: [FastOutputItem; N]) {
         self.write_translated(items, || {
@@ -138,8 +141,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> FastRow<'_, K, THREADS,
         });
     }
 
-    /// Writes `items` to every output that the call has. If the call writes 32-bit indices, this calls
-    /// `translated` to get their translated values.
+    /// Writes `items` to every output that the call has, with the caller's translation of 32-bit indices.
+    /// `translated` is called only if the call writes such indices. 64-bit indices are translated here.
     #[inline(always)]
     fn write_translated<const N: usize>(
         &self,
@@ -201,7 +204,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> FastRow<'_, K, THREADS,
 }
 
 /// A placeholder for a key that has to be reloaded from the input when it is written. A real zero has to be
-/// reloaded anyway, because its normalised key has lost the sign.
+/// reloaded anyway, because normalising turns both −0 and +0 into +0.
 pub(super) const KEY_TO_RELOAD: f32 = 0.0;
 
 /// A selected key that a thread is about to write.
@@ -212,7 +215,7 @@ pub(super) struct FastOutputItem {
     pub(super) index: u32,
     /// The normalised key, or [`KEY_TO_RELOAD`].
     pub(super) key: f32,
-    /// False if this item only pads the thread's batch, and must not be written.
+    /// False if this entry must not be written, for example because it only pads the thread's batch.
     pub(super) is_valid: bool,
 }
 
@@ -262,7 +265,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> FastOutput<'_, K, THREA
     /// call asks for either. All threads of one block call this.
     #[inline(always)]
     pub(super) fn finish_row(&self, count: u32) {
-        // The limit is `u32::MAX` if the call outputs item counts.
+        // A row with fewer than `fill_or_count_below` items needs padding or a count. If the call outputs
+        // item counts, that threshold is `u32::MAX`, so that every row qualifies.
         if count < self.row.fast_params.fill_or_count_below {
             let call = &self.row.parameter.get().call;
             // SAFETY: all rows on the fast path have the same `k`, and no key is read through this segment.

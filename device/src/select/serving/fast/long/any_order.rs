@@ -47,9 +47,11 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         group.sync_overlapping(|| self.write_better_keys(selection, &mut counts.listed_count));
         if group.rank == 0 {
             // Start loading the page entry of the first item that this thread ranks, to overlap it with the
-            // ranking. The lower half of an item is its tie-break preference, which gives its index.
+            // ranking. Each entry of `splitter_items` is a packed `u64` whose lower half is the tie-break
+            // preference, which gives the index.
             let index_of = |preference| self.row.preference().index_of(preference);
             let first_slot = thread_index() / LANES_PER_ITEM;
+            // This loads entry `first_slot` if `first_slot < splitter.count`, and gives 0 otherwise.
             let first_index = index_of(splitter_items.get().load_if_below(
                 first_slot,
                 first_slot,
@@ -82,14 +84,16 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     unsafe fn write_better_keys(
         &self,
         selection: LongRowSelection<'_>,
-        listed_count: &mut SharedRegion<u32>,
+        slot_counter: &mut SharedRegion<u32>,
     ) {
         // `EXTRA_OUTPUTS` means that the call writes anything other than one array of 32-bit indices. Each of
         // the two cases has its own loop, because a combined loop would need more registers than are
         // available.
         if self.row.has_flag(FastPathFlags::EXTRA_OUTPUTS) {
             return self.for_each_batch::<BATCH_SIZE_WITH_KEYS>(selection, |batch| {
-                let items = better_output_items(selection.splitter, batch, listed_count);
+                let items = better_output_items(selection.splitter, batch, slot_counter);
+                // Reload the parameters here, so that those of the extra outputs occupy no registers outside
+                // this branch.
                 self.row.with_fast_params(&self.row.parameter.get().fast_path).write_generic(items);
             });
         }
@@ -97,7 +101,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             let map = self.row.index_map();
             let entries =
                 batch.map(|candidate| map.load_entry_if(map.page_of(candidate.index), candidate.is_better));
-            let items = better_output_items(selection.splitter, batch, listed_count);
+            let items = better_output_items(selection.splitter, batch, slot_counter);
             self.row
                 .output()
                 .write_32_bit_indices(items, from_fn(|i| map.translate(items[i].index, entries[i])));
@@ -115,9 +119,10 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
 unsafe fn better_output_items<const N: usize>(
     splitter: LongRowSplitter,
     batch: [ClassifiedCandidate; N],
-    listed_count: &mut SharedRegion<u32>,
+    slot_counter: &mut SharedRegion<u32>,
 ) -> [FastOutputItem; N] {
-    let better_slots = reserve_better_slots(batch, listed_count);
+    // The output row starts with the `needed` winners. The better candidates follow, block by block.
+    let better_slots = reserve_better_slots(batch, slot_counter);
     from_fn(|i| FastOutputItem {
         slot: splitter.needed + splitter.better_in_earlier_blocks + better_slots[i],
         index: batch[i].index,

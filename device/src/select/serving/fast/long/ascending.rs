@@ -1,9 +1,9 @@
 //! The last step for a long row whose items are written in index order. Each block has read a contiguous part
 //! of the row, so it orders its own items, and writes them after the items of the blocks of lower rank.
 //!
-//! Usually the block has a bitmap with one bit per key, and an item's rank is the number of set bits before
-//! its own bit. If the block has too many keys or candidates for the bitmap, it uses an [`IndexSorter`]
-//! instead.
+//! Usually the block has a bitmap with one bit per key, and an item's rank in index order is the number of
+//! set bits before its own bit. If the block has too many keys or candidates for the bitmap, it uses an
+//! [`IndexSorter`] instead.
 
 use super::super::output::{FastOutputItem, KEY_TO_RELOAD};
 use super::LongRow;
@@ -23,7 +23,8 @@ use crate::select::serving::{lane, thread_index};
 use core::array::from_fn;
 use core::hint::select_unpredictable;
 
-/// The number of words in a *chunk* of the bitmap, which one warp scans at a time.
+/// The number of words in a *chunk* of the bitmap, which one warp scans at a time. It is unrelated to the
+/// chunks in which the row is streamed.
 const BITMAP_CHUNK_WORDS: u32 = 4 * WARP_SIZE;
 
 /// One bit for each key in a block's part of the row, which is set if the key is selected.
@@ -74,7 +75,7 @@ impl SelectionBitmap {
             });
             self.word_prefix.store16(first_word, Vec16(prefixes));
             let chunk_total = warp::shuffle(warp::FULL_MASK, inclusive_sum, WARP_SIZE - 1);
-            // Lane `i` updates the prefix of chunk `i`, which includes this chunk if it comes later.
+            // Add this chunk's total to the prefixes of all later chunks. Lane `i` handles chunk `i`.
             self.chunk_prefix.add(lane(), if lane() > chunk { chunk_total } else { 0 });
         }
     }
@@ -88,8 +89,8 @@ impl SelectionBitmap {
     }
 }
 
-/// Two items that are `THREADS` slots apart in the list. The loads of their page entries may still be in
-/// flight.
+/// Two items that are `THREADS` slots apart in the block's list of selected indices. The loads of their page
+/// entries may still be in flight.
 #[derive(Clone, Copy)]
 struct LongRowItemPair {
     first_slot: u32,
@@ -147,6 +148,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         let (list, first_output_slot) = self.list_selected(selection, bitmap, counts, splitter_items, list);
 
         begin_stage!("order");
+        // Start loading the first page entries, so that the loads overlap with the ordering.
         let first_pair = self.load_item_pair(list, thread_index());
         if bitmap.is_available() {
             bitmap.compute_prefixes::<THREADS>();
@@ -155,7 +157,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
                 first_output_slot + bitmap.rank(index.wrapping_sub(first_index))
             });
         } else {
-            // The sorter works on offsets within the block's part of the row.
+            // The sorter works on offsets within the block's part of the row, so the largest is
+            // `key_count - 1`.
             let sorter = IndexSorter::<THREADS>::new(&mut slots.sort_memory, list.len(), key_count - 1);
             sorter.clear();
             block::sync();
@@ -209,7 +212,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             if !IN_CLUSTER || index.wrapping_sub(first_index) < key_count {
                 let slot = reserve_slots(&mut counts.listed_count, 1);
                 // If the lengths have changed during the launch, the slab of a split row may contain an item
-                // twice, and then there can be more winners than slots.
+                // twice, and then there can be more winners than the list has room for.
                 if IN_CLUSTER || slot < list.len() {
                     list.store(slot, index);
                     if bitmap.is_available() {
@@ -266,6 +269,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             let items: [FastOutputItem; 2] = from_fn(|i| FastOutputItem {
                 slot: output_slot_of(pair.indices[i]),
                 index: pair.indices[i],
+                // The list holds only indices.
                 key: KEY_TO_RELOAD,
                 is_valid: i == 0 || pair.first_slot + THREADS < list.len(),
             });

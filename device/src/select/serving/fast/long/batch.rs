@@ -28,6 +28,7 @@ pub(super) const BATCH_SIZE_WITH_KEYS: usize = 2;
 /// than the splitter nor in it.
 #[derive(Clone, Copy)]
 pub(super) struct ClassifiedCandidate {
+    /// The candidate's offset in the block's array of candidates.
     slot: u32,
     pub(super) index: u32,
     /// The normalised key, or [`KEY_TO_RELOAD`] if [narrowing](super::narrow) has overwritten the stored key.
@@ -44,9 +45,9 @@ pub(super) struct LongRowSelection<'m> {
     pub(super) candidates: &'m SharedRegion<u64>,
 }
 
-/// Reserves a slot for each candidate in `batch` that is better than the splitter, by advancing
-/// `listed_count`. Returns the slots, of which only those of better candidates are meaningful. For each
-/// element of the batch, the lanes of a warp get consecutive slots.
+/// Reserves a slot in the caller's destination array for each candidate in `batch` that is better than the
+/// splitter, by advancing `slot_counter`. Returns one slot per candidate, which is meaningful only for a
+/// better candidate. For each element of the batch, the lanes of a warp get consecutive slots.
 ///
 /// # Safety
 ///
@@ -54,7 +55,7 @@ pub(super) struct LongRowSelection<'m> {
 #[inline(always)]
 pub(super) unsafe fn reserve_better_slots<const N: usize>(
     batch: [ClassifiedCandidate; N],
-    listed_count: &mut SharedRegion<u32>,
+    slot_counter: &mut SharedRegion<u32>,
 ) -> [u32; N] {
     let mut warp_total = 0;
     let slots_in_warp = batch.map(|candidate| {
@@ -63,9 +64,9 @@ pub(super) unsafe fn reserve_better_slots<const N: usize>(
         warp_total += lanes.count_ones();
         slot
     });
-    // The index `lane()` is 0 here. With a constant index, the assembler would add code that sums over the
-    // lanes, although `warp_total` is already the sum.
-    let warp_first_slot = if lane() == 0 { listed_count.get_mut().fetch_add(lane(), warp_total) } else { 0 };
+    // The counter's index is written as `lane()`, which is 0 here. With a constant index, ptxas would add
+    // code that sums over the lanes, although `warp_total` is already the sum.
+    let warp_first_slot = if lane() == 0 { slot_counter.get_mut().fetch_add(lane(), warp_total) } else { 0 };
     let warp_first_slot = warp::shuffle(warp::FULL_MASK, warp_first_slot, 0);
     slots_in_warp.map(|slot| warp_first_slot + slot)
 }
@@ -105,8 +106,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         }
     }
 
-    /// Calls `send` for each candidate of `batch` that is in the splitter. The arguments are a unique slot
-    /// among the group's items in the splitter, and the candidate's
+    /// Calls `send` for each candidate of `batch` that is in the splitter. `send` receives a destination
+    /// slot, which is unique within the group, and the candidate's packed
     /// [item](super::super::row::FastRow::splitter_item).
     #[inline(always)]
     pub(super) fn for_each_in_splitter(
@@ -117,6 +118,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         mut send: impl FnMut(u32, u64),
     ) {
         let mask = (0..BATCH_SIZE).fold(0, |mask, i| mask | u32::from(batch[i].is_in_splitter) << i);
+        // Candidate `i` of a batch is `i * WARP_SIZE` slots after candidate 0, and is loaded from there
+        // again.
         for_each_set_bit(mask, |i| {
             let slot = splitter.count_in_earlier_blocks + reserve_slots(sent_count, 1);
             let LongRowCandidate { key, index } =

@@ -40,7 +40,8 @@ pub(super) struct LongRowFilter {
     pub(super) buckets: LongRowBuckets,
     /// False if the sample has a NaN or gave no usable bound. The block then collects no candidates.
     pub(super) is_usable: bool,
-    /// Whether [narrowing](super::narrow) has overwritten the keys of the candidates.
+    /// Whether [narrowing](super::narrow) has overwritten the keys of the stored candidates, so that the real
+    /// keys must be reloaded from the row.
     pub(super) keys_were_replaced: bool,
 }
 
@@ -54,6 +55,8 @@ impl LongRowFilter {
         Self { negated_bound: 0.0 - bound, buckets, is_usable: true, keys_were_replaced: false }
     }
 
+    /// Returns whether the bound is the lowest finite `f32`, which is the loosest that [`new`](Self::new)
+    /// allows.
     #[inline(always)]
     pub(super) fn rejects_only_neg_infinity(self) -> bool {
         self.negated_bound >= f32::MAX

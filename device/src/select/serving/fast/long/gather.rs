@@ -50,6 +50,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             };
             let better_slots = reserve_better_slots(batch, &mut counts.listed_count);
             for i in 0..BATCH_SIZE_WITH_KEYS {
+                // The lower half of a packed item is the index for a better candidate. For a candidate in the
+                // splitter it is the tie-break preference, because the sort must still decide among ties.
                 let (value, index) = (key_to_item_value(keys[i]), batch[i].index);
                 if batch[i].is_better {
                     group.send_to_leader(list, first_better_slot + better_slots[i], pack_item(value, index));

@@ -67,9 +67,11 @@ pub(super) struct LongRowCounts {
     pub(super) candidate_count: SharedRegion<u32>,
     /// Nonzero if the block has found a NaN or has no usable bound, so that the fast path must give up.
     pub(super) fallback_flag: SharedRegion<u32>,
-    /// The number of selected keys for which the block has reserved a slot in its list or in the output.
+    /// The number of selected keys for which the block has reserved a destination. Depending on the output
+    /// order, the destinations are in the output row, in the block's `list`, or in the leader's
+    /// `gathered_items`.
     pub(super) listed_count: SharedRegion<u32>,
-    /// The number of items in the splitter that the block has sent for ranking.
+    /// The number of the block's candidates in the splitter that it has sent to be ranked or sorted.
     pub(super) sent_count: SharedRegion<u32>,
     /// The number of winners in the blocks of lower rank. Used for output in index order.
     pub(super) winners_in_earlier_blocks: SharedRegion<u32>,
@@ -168,7 +170,7 @@ impl LongRowMemory {
     }
 }
 
-/// Clears a region of at most one vector per thread. All threads of the block call this.
+/// Clears a region that has at most 16 bytes per thread. All threads of the block call this.
 #[inline(always)]
 pub(super) fn clear_small_region(region: &mut SharedRegion<u32>) {
     let words = region.get_mut();
@@ -197,9 +199,11 @@ impl LongRowCounts {
     pub(super) unsafe fn reserve(&mut self, count: u32) -> u32 {
         let inclusive_sum = warp_inclusive_sum(count);
         // Only the last lane adds to the counter. In that lane `lanes_after` is 0, so it also serves as the
-        // counter's index. `opaque` hides that the index is constant, because the assembler sums over the
-        // lanes before an atomic with a constant address. Even so, it emits that sum for the case that all
-        // lanes reach the atomic, together with a vote that skips the sum.
+        // counter's index.
+        //
+        // Before an atomic with a constant address, ptxas inserts code that sums the operands of all lanes.
+        // That sum is useless here, so `opaque` hides that the index is constant. ptxas still emits the sum,
+        // but behind a vote that skips it unless all lanes reach the atomic.
         let lanes_after = opaque(WARP_SIZE - 1 - lane());
         let warp_first_slot = if lanes_after == 0 {
             self.candidate_count.get_mut().fetch_add(opaque(lanes_after), inclusive_sum)

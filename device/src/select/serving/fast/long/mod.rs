@@ -1,6 +1,6 @@
 //! The fast path for a row that does not fit in registers. The row is read once, and only the *candidates*
-//! are kept in shared memory. These are the keys that pass a bound estimated from a sample. The right column
-//! names the module for each step.
+//! are kept in shared memory. These are the keys that pass a bound estimated from a sample. Each step below
+//! is followed by the module that implements it.
 //!
 //! ```text
 //! load the sample, and start loading the row                   sample, stream
@@ -25,13 +25,14 @@
 //!
 //! | term | meaning |
 //! | --- | --- |
+//! | group, leader | the block or the cluster that selects from the row, and its block of rank 0 |
 //! | splitter | the histogram bucket that contains the k-th key |
 //! | winners | the candidates in the splitter that are selected |
 //! | filter | the bound, together with the buckets in which the candidates are counted |
-//! | pass | one count of the candidates in a histogram, by streaming the row or by recounting the slots |
+//! | pass (noun) | one count of the candidates in a histogram, by streaming the row or by recounting the slots |
 //! | slots | the array in shared memory that holds a block's candidates |
 //! | column | the best of several keys that one thread has sampled; see [`sample`] |
-//! | plateau | a key that occurs so often that its ties would not fit in the slots |
+//! | plateau | a value that so many keys share that they would not fit in the slots |
 //! | split row | a row that is shared by several blocks that are not a cluster |
 //! | slab | the part of the workspace in which the blocks of a split row collect their candidates |
 //! | head | the keys before the row's first key in its first aligned 16-byte vector |
@@ -131,6 +132,8 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool, 
             &mut memory.counts.fallback_flag,
             &mut block_memory.exchange,
         );
+        // A cluster continues even without a usable bound. The fallback flag then makes all of its blocks
+        // give up together, in `evaluate_pass`.
         if !IN_CLUSTER && !memory.bound.filter.load().is_usable {
             // Wait for the stream's copies, because the general path reuses their destination.
             copy::wait::<0>();
@@ -233,8 +236,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         let mut pass = 0;
         let mut should_stream = true;
         loop {
-            // The number of candidates that a block was able to store. No limit is needed for candidates from
-            // the slab or from an earlier pass, because they are known to fit.
+            // The number of candidates that a block has room for. It stays `u32::MAX` for candidates from the
+            // slab or from an earlier pass, because they are known to fit.
             let mut capacity = u32::MAX;
             if should_stream {
                 self.collect_candidates(&memory.bound.filter, &mut memory.slots, &mut memory.counts);

@@ -1,10 +1,11 @@
 //! Narrows a splitter that has too many keys to rank. That happens if outliers have stretched the range of
 //! the buckets, or if the keys are coarsely quantised.
 //!
-//! The candidates are counted again, in buckets that cover only the range of the keys in the splitter. To
-//! keep the other candidates out of that range, the keys of better candidates are replaced with +∞, and those
-//! of worse candidates with −∞. If all keys in the splitter are equal, they are replaced with their negated
-//! [tie-break preferences](crate::primitives::ties), so that the preferred ties become the best keys.
+//! The candidates are counted again, in buckets that cover only the range of the keys in the splitter. So
+//! that no other candidate shares a bucket with those keys, the stored keys of better candidates are replaced
+//! with +∞, and those of worse candidates with −∞. If all keys in the splitter are equal, they are replaced
+//! with their negated [tie-break preferences](crate::primitives::ties), so that the preferred ties become the
+//! best keys.
 
 use super::super::row::F32_ORDER;
 use super::LongRow;
@@ -74,6 +75,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             } else if bucket > splitter.bucket {
                 f32::NEG_INFINITY
             } else if are_tied {
+                // Unlike a negation, the subtraction never gives −0.
                 0.0 - self.row.preference().for_index(index) as f32
             } else {
                 key

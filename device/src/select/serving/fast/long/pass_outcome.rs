@@ -36,21 +36,24 @@ impl PassOutcome {
     /// There are fewer than `k` candidates, or more than the slots hold. A filter with a new bound has been
     /// stored.
     pub(super) const RETRY_WITH_NEW_BOUND: Self = Self(2);
-    /// The row is left to the general path.
+    /// The row is left to the general path. In the last block of a split row, the general path recovers from
+    /// the row's slab.
     pub(super) const USE_GENERAL_PATH: Self = Self(3);
     /// The row is split, and the block that finishes last will select from the candidates.
     pub(super) const LEFT_TO_LAST_BLOCK: Self = Self(4);
     /// There are fewer than `k` candidates, but the sample's bound was just above a
     /// [plateau](super::plateau), whose ties can make up the difference.
     pub(super) const ADD_PLATEAU_TIES: Self = Self(5);
-    /// The row is split, and this block cannot write its candidates to the slab: it has found a NaN, or has
-    /// too many.
+    /// The row is split, and this block cannot write its candidates to the slab, because it has found a NaN
+    /// or has too many. The general path must select from the block's part of the row.
     pub(super) const RECOVER_PART: Self = Self(6);
 }
 
 /// The bucket that contains the k-th key, with the counts that one block needs to write its output.
 #[derive(Clone, Copy)]
 pub(super) struct LongRowSplitter {
+    /// The number of the bucket. It is [past the last bucket](Self::past_last_bucket) if there is no
+    /// splitter because every candidate is selected.
     pub(super) bucket: u32,
     /// The number of candidates in the bucket, over the whole group.
     pub(super) count: u32,
@@ -91,7 +94,8 @@ impl LongRowSplitter {
         }
     }
 
-    /// Returns the number of items by which the row falls short of `k`.
+    /// Returns the number of items by which the output row falls short of `k`, as happens if the call skips
+    /// keys of −∞.
     #[inline(always)]
     pub(super) fn missing_items(self) -> u32 {
         self.bucket.saturating_sub(BUCKETS)
@@ -100,7 +104,7 @@ impl LongRowSplitter {
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS, IN_CLUSTER> {
     /// Waits until the group has counted its candidates, finds the splitter, and decides how to continue.
-    /// `pass` counts from 0, and `capacity` is the number of candidates that each block was able to store.
+    /// `pass` counts from 0, and `capacity` is the number of candidates that each block has room for.
     ///
     /// # Safety
     ///
@@ -238,8 +242,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
                 PassOutcome::USE_GENERAL_PATH
             };
         }
-        // Check whether any block has found a plateau, so that all blocks decide the same way. They can
-        // disagree only if the keys have changed while the kernel runs.
+        // Read the plateau of every block, so that all blocks decide the same way. Their plateaus can differ
+        // only if the keys have changed while the kernel runs.
         let plateau = f32::from_bits(
             self.group().load_from_lane_peer(bound.sample_summary.words(), SampleSummary::PLATEAU_OFFSET),
         );
@@ -270,6 +274,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         if thread_index() == 0 {
             bound.filter.store(filter);
         }
+        // The counts cover the whole group, so this test assumes that all candidates go to one block.
         let will_fit = has_too_few_candidates
             || splitter.count_before + splitter.count <= self.row.fast_params.long_rows.candidate_capacity;
         if will_fit && pass + 1 < MAX_ROW_READS {

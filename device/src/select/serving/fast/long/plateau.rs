@@ -5,8 +5,8 @@
 //! Each block then reads its keys again, starting at the end that the tie-break prefers, until it has enough
 //! ties. The ties make up a large part of the row, so this search is usually short.
 //!
-//! In a split row, the last block has to search alone. The blocks therefore first check that there are enough
-//! ties near the preferred end.
+//! In a split row, the block that finishes last has to search for the ties alone. Before they raise the
+//! bound, the blocks therefore check that there are enough ties near the preferred end.
 
 use super::super::plateau::{PlateauCounts, PlateauPortion};
 use super::super::row::{item_value_to_key, key_to_item_value};
@@ -113,10 +113,13 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         ties >= rank_with_margin(row.fast_params.k as f32 * reciprocal(step as f32))
     }
 
-    /// Adds the selected ties to the candidates. The group must have fewer than `k` candidates.
+    /// Adds the selected keys of the plateau to the candidates. The group must have fewer than `k`
+    /// candidates.
     ///
-    /// Returns [`PassOutcome::READY_TO_RANK`] with a splitter that selects all candidates. If the k-th key is
-    /// not on the plateau, or the slots cannot hold `k` items, returns [`PassOutcome::USE_GENERAL_PATH`].
+    /// Returns [`PassOutcome::READY_TO_RANK`] with a splitter that selects all candidates. If the plateau is
+    /// −∞ and the call skips −∞, no key is added, and the splitter records how many items are missing. If the
+    /// k-th key is not on the plateau, or the slots cannot hold `k` items, returns
+    /// [`PassOutcome::USE_GENERAL_PATH`].
     ///
     /// # Safety
     ///
@@ -186,6 +189,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     ) -> u32 {
         let row = &self.row;
         let (first_index, key_count) = self.block_key_span();
+        // In the block of rank 0, `first_index` can be a wrapped negative number.
         let start = if self.group().rank == 0 { 0 } else { first_index.min(row.len) };
         let end = first_index.wrapping_add(key_count).min(row.len);
         // Here a preference is a key's distance from the preferred end of the block's part of the row.
@@ -206,7 +210,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             let tie_mask = (0..KEYS_PER_THREAD).fold(0, |tie_mask, i| tie_mask | u32::from(is_tie(i)) << i);
 
             let (earlier_ties, block_ties) = exchange.team::<THREADS>().exclusive_sum(tie_mask.count_ones());
-            // The rank of the warp's first tie. A warp whose ties are all past `max_ties` skips the loop.
+            // The number of ties that are preferred to the warp's first tie. A warp whose ties are all past
+            // `max_ties` skips the loop.
             let mut next_rank = found_ties + warp::shuffle(warp::FULL_MASK, earlier_ties, 0);
             // The opaque value keeps the compiler from unrolling the loop.
             for i in strided(0, opaque(if next_rank < max_ties { KEYS_PER_THREAD as u32 } else { 0 }), 1) {

@@ -3,7 +3,8 @@
 //! they take the same steps:
 //!
 //! * If the bound is on a [plateau](super::plateau), it is raised above the plateau.
-//! * A split row gets a new sample of single keys, which correlation between adjacent keys cannot distort.
+//! * In its first retry, a split row gets a new sample of single keys, which correlation between adjacent
+//!   keys cannot distort.
 //! * Otherwise the sample is counted again, in finer buckets around the bound.
 
 use super::LongRow;
@@ -27,8 +28,8 @@ use core::array::from_fn;
 const MAX_RECOUNTS: u32 = 3;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS, IN_CLUSTER> {
-    /// Returns whether the columns that pass `filter` are concentrated in so few runs of adjacent keys that
-    /// the sample is [unreliable](crate::select::serving::split::correlation).
+    /// Returns whether the sample's [columns](super::sample) that pass `filter` are concentrated in so few
+    /// runs of adjacent keys that the sample is [unreliable](crate::select::serving::split::correlation).
     ///
     /// # Safety
     ///
@@ -65,6 +66,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
             let summary = bound.sample_summary.load();
             let (filter, bucket) = summary
                 .filter_for_rank(rank_with_margin(summary.expected_top_k_count), &bound.sample_histogram);
+            // Stop if the sample has a NaN, if the bound is on a plateau, or if no recounts are left. For a
+            // plateau, `try_bound_above_plateau` has stored a usable filter if there is one.
             let is_finished = summary.max.is_nan()
                 || self.admits_too_many(bucket, step)
                     && self.try_bound_above_plateau(
@@ -101,8 +104,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         }
     }
 
-    /// Returns the step for a sample of single keys: the largest step for which the candidates are expected
-    /// to fill at most half of their capacity, but no less than the step of the first sample.
+    /// Returns the `step` for a sample of one key in every `step`. It is the largest step for which the
+    /// candidates are expected to fill at most half of their capacity, and each thread still samples four
+    /// keys. But it is never less than the step of the first sample.
     ///
     /// This sample should be sparse, because each key is a separate request to the cache, and all blocks
     /// request the same keys. With the first sample's step, these requests would take longer than reading a
@@ -123,8 +127,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         max_step.min(self.row.len / (4 * THREADS)).max(self.sample_step())
     }
 
-    /// Samples one key in every `step`, and returns this thread's columns. The keys of a column are far
-    /// apart, so that the best keys of a sorted row end up in different columns.
+    /// Samples one key in every `step`, and returns the best key in each of this thread's two
+    /// [columns](super::sample). The keys of a column are far apart, so that the best keys of a sorted row
+    /// end up in different columns.
     #[inline(always)]
     fn sample_single_keys(&self, step: u32) -> LongRowSampleColumns {
         let len = self.row.len;

@@ -4,7 +4,8 @@
 //!
 //! In each *round*, a thread loads four adjacent keys. The first two belong to the thread's first *column*,
 //! and the other two to its second. Only the best key of each column, over all rounds, is counted in the
-//! sample's histogram. The bound is the counted key of a certain [rank](rank_with_margin).
+//! sample's histogram. The bound is the lower edge of the bucket that contains the counted key of a certain
+//! [rank](rank_with_margin).
 //!
 //! If the keys are independent, two very good keys rarely share a column, so dropping the other keys hardly
 //! loosens the bound. If adjacent keys are correlated, the sample is less reliable. But good keys then come
@@ -64,7 +65,7 @@ pub(super) struct SampleSummary {
     /// The expected number of the row's `k` best keys that are in the sample.
     pub(super) expected_top_k_count: f32,
     /// The key of the [plateau](super::plateau) just below the bound that the sample gave, or a NaN if there
-    /// is no such plateau.
+    /// is no such plateau. If that bound rejects only −∞, then −∞ counts as a plateau.
     pub(super) plateau: f32,
 }
 
@@ -107,8 +108,8 @@ impl SampleSummary {
         LongRowBuckets::from_max_and_span(self.max, self.max - self.min, 1.0)
     }
 
-    /// Returns a filter that passes the best `rank` sampled keys, and the bucket of the sample's histogram
-    /// that contains the key of that rank.
+    /// Finds the bucket of the sample's histogram that contains the key of `rank`. Returns a filter whose
+    /// bound is the lower edge of that bucket, and the bucket itself.
     ///
     /// # Safety
     ///
@@ -158,7 +159,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         let hash = hash_u32(!run_in_round).wrapping_mul(round.wrapping_mul(0x3C6E_F372).wrapping_add(1));
         let run = (round * (4 * THREADS / KEYS_PER_RUN) + run_in_round) * step + hash_to_range(hash, step);
         let position = run * KEYS_PER_RUN + 4 * thread::index() % KEYS_PER_RUN;
-        // Skip the head, which may hold anything, including NaNs.
+        // Skip the head, the positions before the row's first key, which may hold anything, including NaNs.
         let position =
             if round == 0 { position.max(self.row.head_len.next_multiple_of(4)) } else { position };
         SampleRound {
@@ -176,7 +177,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         } else {
             long_params.sample_step
         };
-        // Limit the step so that round 0 fits in the row.
+        // Reduce the step if necessary, so that round 0 fits in the row.
         planned_step.min(self.row.end_position() / (4 * THREADS))
     }
 
@@ -249,8 +250,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         [min, biased_max].map(|ordered| f32::from_bits(F32_ORDER.bits(ordered)))
     }
 
-    /// Finds the bound from the first sample and stores its filter. Also stores the row's header. Returns
-    /// this thread's columns, in case the bound has to be retried.
+    /// Finds the bound from the first sample and stores its filter. Also saves the row in shared memory, from
+    /// where later steps reload it. Returns this thread's columns, in case the bound has to be retried.
     ///
     /// # Safety
     ///
@@ -270,15 +271,15 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         let range = self.sample_range(columns, &mut block_memory.exchange);
         self.count_sample(columns, range, [step, FIRST_SKEWED_BUCKET], bound, fallback_flag);
         if thread_index() == 0 {
-            // Later steps reload the row from this header, whether or not the call sorts.
+            // The header is stored in `sort_arguments` whether or not the call sorts.
             self.row.store_header(&mut block_memory.sort_arguments.row_header);
         }
         block::sync();
         columns
     }
 
-    /// Counts the sample in a histogram from `min` to `max`, and stores the resulting [`LongRowFilter`] and
-    /// [`SampleSummary`].
+    /// Counts the sample's `columns` in a histogram from `min` to `max`, and stores the resulting
+    /// [`LongRowFilter`] and [`SampleSummary`]. One key in every `step` has been sampled.
     ///
     /// The filter is marked unusable, and `fallback_flag` is set, if the sample has a NaN, if the bound
     /// admits too many keys, or if the bound is in `first_rejected_bucket` or a later bucket.

@@ -1,5 +1,6 @@
 //! Passes the candidates of a [split row](crate::select::serving::split) through the row's slab to the block
-//! that finishes last. Each entry of the slab is a [packed candidate](LongRowCandidate::to_word).
+//! that finishes last. The *slab* is the row's part of the workspace. Each entry of the slab is a
+//! [packed candidate](LongRowCandidate::to_word).
 
 use super::super::row::normalized_to_ordered;
 use super::LongRow;
@@ -95,7 +96,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         // A bound for `f16` keys is first clamped to the largest finite `f16`.
         let max_magnitude =
             if self.row.is_f16() && plateau.is_nan() { self.row.outlier_magnitude() } else { f32::INFINITY };
-        let rounded = if threshold > max_magnitude {
+        let clamped = if threshold > max_magnitude {
             max_magnitude
         } else if threshold < -max_magnitude {
             -max_magnitude
@@ -104,9 +105,10 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         };
         let rounded = self
             .row
-            .normalize_key(left_aligned_bits(f32_to_key::<K>(rounded * self.row.sign(), self.row.is_f16())));
+            .normalize_key(left_aligned_bits(f32_to_key::<K>(clamped * self.row.sign(), self.row.is_f16())));
         let passes = plateau.is_nan() & (rounded >= threshold);
-        // The cutoff is inclusive, so if the rounded key does not pass, use the next better ordered key.
+        // A `Cutoff` names the worst key that passes. So if the rounded key does not pass, use the next
+        // better ordered key.
         let ordered = normalized_to_ordered::<K>(rounded, params).wrapping_sub((!passes).into());
         // If the plateau is −∞ and the call skips −∞, every key that can be selected passes.
         let admits_all =

@@ -62,15 +62,16 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         self.row.end_position().div_ceil(Self::KEYS_PER_VECTOR)
     }
 
-    /// Returns the number of vectors in each block's part of the row, rounded up to whole chunks.
+    /// Returns the number of vectors in each block's [part](Self::block_key_span) of the row, rounded up to
+    /// whole chunks.
     #[inline(always)]
     fn vectors_per_block(&self) -> u32 {
         self.group().portion_per_block(self.vector_count().div_ceil(VECTORS_PER_CHUNK)) * VECTORS_PER_CHUNK
     }
 
-    /// Returns the first index and the length of this block's part of the row. The index is a wrapped
-    /// negative number if the part starts with the row's head, and the part may extend past the end of the
-    /// row.
+    /// Returns the first index and the length of this block's part of the row. Outside a cluster, that part
+    /// is the whole row, even if the row is split. The index is a wrapped negative number if the part starts
+    /// with the row's [head](super), and the part may extend past the end of the row.
     #[inline(always)]
     pub(super) fn block_key_span(&self) -> (u32, u32) {
         let key_count = self.vectors_per_block() * Self::KEYS_PER_VECTOR;
@@ -84,8 +85,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     /// All lanes of the warp must call this together.
     #[inline(always)]
     unsafe fn warp_chunks(&self, rings: &mut SharedRegion<u32>) -> WarpChunks {
-        // The shuffle tells the assembler that the warp's index is the same in all lanes. Even so, the
-        // assembler checks for divergence before the votes in the loop over the chunks.
+        // The shuffle tells the assembler, ptxas, that the warp's index is the same in all lanes. Even so,
+        // the assembler checks for divergence before the votes in the loop over the chunks.
         let warp = warp::shuffle(warp::FULL_MASK, thread_index() / WARP_SIZE, 0);
         let streaming_warps = self.row.fast_params.long_rows.streaming_warps;
         let (rank, block_count) = (self.reader.rank, self.reader.block_count);
@@ -169,8 +170,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     }
 
     /// Returns whether a chunk is an *interior* chunk, which has only keys of the row. Such a chunk is not
-    /// the row's first, and starts no later than `last_interior_start`. The wrapping subtraction checks both
-    /// conditions with one comparison.
+    /// the row's first, and starts no later than `last_interior_start`. The wrapping subtraction turns a
+    /// `chunk_start` of 0 into `u32::MAX`, so one comparison checks both conditions.
     #[inline(always)]
     fn is_interior_chunk(chunk_start: u32, last_interior_start: u32) -> bool {
         chunk_start.wrapping_sub(1) < last_interior_start
@@ -180,6 +181,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     /// `end`. `is_whole` says that all 16 bytes of each of the chunk's vectors may be read. If it is false,
     /// any vector outside the [`full_vector_range`](Self::full_vector_range) is replaced with the nearest one
     /// inside that range.
+    ///
+    /// Every call commits one group of copies, even an empty one, so that the caller can wait for a chunk by
+    /// counting groups.
     #[inline(always)]
     fn request_chunk(&self, chunk_start: u32, is_whole: bool, end: u32, buffer: Shared<u32>) {
         if is_whole {
@@ -269,6 +273,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         if IN_CLUSTER || self.reader.rank == 0 {
             let key_count = self.block_key_span().1;
             let first = self.group().rank * key_count;
+            // Reload the parameters, so that those of the page table occupy no registers during the earlier
+            // steps.
             let fast_params = &self.row.parameter.get().fast_path;
             self.row.with_fast_params(fast_params).index_map().prefetch(
                 first,
@@ -279,7 +285,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
     }
 
     /// Streams this block's chunks, stores the candidates in the slots, and counts them. The counts include
-    /// any candidates that do not fit. Sets the fallback flag if the block finds a NaN.
+    /// any candidates that do not fit. Sets the fallback flag if the block finds a NaN. If the filter is
+    /// unusable, this only waits for the chunks that have already been requested.
     ///
     /// # Safety
     ///
@@ -297,6 +304,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         let WarpChunks { first, stride, end, buffers: [mut buffer, mut next_buffer] } =
             self.warp_chunks(&mut slots.rings);
         let last_interior_start = self.last_interior_chunk_start(end);
+        // `start_stream` has requested the row's first chunk, so only the end of the row needs a check here.
         let request = |chunk_start: u32, buffer| {
             self.request_chunk(chunk_start, chunk_start <= last_interior_start, end, buffer)
         };
@@ -329,8 +337,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> LongRow<'_, K, THREADS,
         }
     }
 
-    /// Returns the pass mask of a lane's vectors. Each bit is the inverted sign of the difference between a
-    /// key and the bound, which takes two instructions.
+    /// Returns the *pass mask* of a lane's vectors, whose bit `i` is set if the lane's key `i` passes the
+    /// bound. Each bit is the inverted sign of the difference between the key and the bound, which takes two
+    /// instructions per key.
     ///
     /// A NaN must pass so that it is detected, and it does so only if `fma` clears its sign. PTX guarantees a
     /// NaN result but leaves its bits unspecified; an H200 returns 0x7fffffff. A GPU that keeps the sign
