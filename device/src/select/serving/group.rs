@@ -1,5 +1,8 @@
 //! Communication within a *group*: the single block or the whole cluster that selects from a row. The blocks
 //! read each other's counts, and send items to the *leader*, which is the block of rank 0.
+//!
+//! A block may read another block's shared memory only *between two group barriers*. The first barrier makes
+//! the other block's writes visible. The second keeps that block from overwriting the memory or exiting.
 
 use super::keys::BiasedMinMax;
 use super::memory::{ClusterSums, GroupExchange};
@@ -155,7 +158,7 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> ServingGroup<THREADS, IN_CLUSTE
     ///
     /// # Safety
     ///
-    /// The call must be between two group barriers.
+    /// `index` must be within the array, and the call must be [between two group barriers](self).
     #[inline(always)]
     pub(super) unsafe fn load_from_lane_peer(self, array: ReadOnlyShared<u32>, index: u32) -> u32 {
         #[cfg(feature = "cluster")]
@@ -165,11 +168,12 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> ServingGroup<THREADS, IN_CLUSTE
         array.load(index)
     }
 
-    /// Loads the four words from `index` on from block `rank`'s copy of `array`.
+    /// Loads `array[index..index + 4]` from the shared memory of block `rank`.
     ///
     /// # Safety
     ///
-    /// `rank` must be a block of the group, and the call must be between two group barriers.
+    /// `rank` must be a block of the group, and the four words must be within the array and aligned to 16
+    /// bytes. The call must be [between two group barriers](self).
     #[inline(always)]
     pub(super) unsafe fn load16_from_block(array: ReadOnlyShared<u32>, rank: u32, index: u32) -> Vec16 {
         #[cfg(feature = "cluster")]
@@ -181,7 +185,7 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> ServingGroup<THREADS, IN_CLUSTE
     }
 
     /// Returns the minimum and the maximum over all threads of the group, and includes a barrier of the
-    /// group. In a cluster, this overwrites the words that the block has passed to
+    /// group. If the block has peers, this overwrites the words that it has passed to
     /// [`publish`](Self::publish).
     ///
     /// # Safety
@@ -252,7 +256,8 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> ServingGroup<THREADS, IN_CLUSTE
     }
 
     /// Sums the candidate `counter`s of all blocks, and checks that the blocks used the same bound. Each
-    /// block must have [published](Self::publish) its bound as `[min, max, admits_all, _]`.
+    /// block must have [published](Self::publish) `[min, max, admits_all, _]`: the range of its candidates'
+    /// histogram, and whether its bound lets every key pass. The bounds count as the same if these words are.
     ///
     /// # Safety
     ///
@@ -263,7 +268,7 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> ServingGroup<THREADS, IN_CLUSTE
         counter: ReadOnlyShared<u32>,
         memory: &GroupExchange,
     ) -> GroupCandidateSummary {
-        // Each lane reads the bound of one block.
+        // Each lane reads the words that one block has published.
         let [min, max, admits_all, _] = self.published_by(lane() & (self.size - 1), memory);
         let block_summary = GroupCandidateSummary {
             bucket_range: [min, max],
@@ -329,8 +334,9 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> ServingGroup<THREADS, IN_CLUSTE
 
     /// Returns the element-wise sum of `counts` over all blocks of the group.
     ///
-    /// If the block has peers, the totals and the prefix sums are written to `sums`. Otherwise `sums` is left
-    /// untouched, and `counts` itself is returned.
+    /// If the block has peers, `sums` receives the totals, and the sums over only the blocks of lower rank.
+    /// The function then ends with a block barrier. Otherwise `sums` is left untouched, and `counts` itself
+    /// is returned.
     ///
     /// # Safety
     ///
@@ -347,8 +353,8 @@ impl<const THREADS: u32, const IN_CLUSTER: bool> ServingGroup<THREADS, IN_CLUSTE
         }
         let (totals, prefixes) = (sums.total.get_mut(), sums.prefix.get_mut());
         // A cluster has at most 16 blocks. Each half of a warp handles four counts, and each of its 16 lanes
-        // loads them from a different block, so that all loads are in flight together. A scan across the 16
-        // lanes then adds up the blocks.
+        // loads these four from a different block, so that all loads are in flight together. A scan across
+        // the 16 lanes then adds up the blocks.
         let rank = lane() % ServingMemory::MAX_MEMBERS;
         for first in strided(thread_index() / WARP_SIZE * 8, counts.len(), const { THREADS / WARP_SIZE * 8 })
         {

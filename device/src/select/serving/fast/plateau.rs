@@ -21,14 +21,15 @@ pub(super) struct PlateauCounts {
     /// The number of keys that equal the plateau. A block may stop counting once it has as many as the row
     /// needs.
     pub(super) tie_count: u32,
-    /// Whether the plateau is −∞, in which case the row has no worse keys.
+    /// Whether the plateau's [normalised key](super) is −∞, in which case the row has no worse keys.
     pub(super) is_neg_infinity: bool,
 }
 
 /// One block's portion of the selected keys of a row whose k-th key is on a plateau.
 #[derive(Clone, Copy)]
 pub(super) struct PlateauPortion {
-    /// False if the k-th key is not on the plateau, in which case the other fields are meaningless. All
+    /// Whether the better keys and the plateau's ties settle the selection. This is also true for a row that
+    /// has fewer than `k` items, if its plateau is −∞. If it is false, the other fields are meaningless. All
     /// blocks of the group get the same value.
     pub(super) contains_kth_key: bool,
     /// The number of ties that this block selects.

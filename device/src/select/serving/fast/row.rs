@@ -37,7 +37,8 @@ pub(super) fn item_value_to_key(value: u32) -> f32 {
     f32::from_bits(F32_ORDER.bits(!value))
 }
 
-/// Converts a normalised key, which must not be a NaN, to the ordered key that the general path uses.
+/// Converts a [normalised key](super), which must not be a NaN, to the ordered key that the general path
+/// uses.
 #[inline(always)]
 pub(in super::super) fn normalized_to_ordered<K: Key>(key: f32, params: &ServingParams) -> u32 {
     let flags = params.fast_path.flags;
@@ -93,7 +94,8 @@ impl<'p, K: Key, const THREADS: u32, const IN_CLUSTER: bool> FastRow<'p, K, THRE
     }
 
     /// Reloads the row that [`store_header`](Self::store_header) has saved, with a `head_len` of 0. The
-    /// assembler cannot tell that this is the same row, so it keeps no values of earlier steps in registers.
+    /// assembler (ptxas) cannot tell that this is the same row, so it need not hold the row's values in
+    /// registers between the steps.
     ///
     /// # Safety
     ///
@@ -136,7 +138,7 @@ impl<'p, K: Key, const THREADS: u32, const IN_CLUSTER: bool> FastRow<'p, K, THRE
     #[inline(always)]
     pub(super) fn try_set_extent(&mut self, extent: RowExtent) -> bool {
         self.len = extent.len;
-        // Without this flag, the row has neither a start nor a head.
+        // Without `UNALIGNED`, the row has neither a start nor a head, and the host has checked its extent.
         if !self.has_flag(FastPathFlags::UNALIGNED) {
             return true;
         }

@@ -1,5 +1,6 @@
-//! A block-wide sample sort, which is the fallback when buckets of equal width would be filled unevenly. That
-//! happens if there is an infinity among the keys, or if the keys have few distinct values.
+//! A block-wide sample sort, which replaces the [bucket sort](crate::primitives::bucket_sort) when that
+//! sort's buckets of equal width would be filled unevenly. That happens if there is an infinity among the
+//! keys, or if the keys have few distinct values.
 //!
 //! The sample sort uses a sample of the items as its bucket boundaries, so its time does not depend on the
 //! distribution of the keys.
@@ -38,7 +39,8 @@ pub(super) unsafe fn has_many_ties(items: ReadOnlyShared<u64>) -> bool {
     let slot = (lane() * ((items.len() / WARP_SIZE) | 1)).min(items.len() - 1);
     // Load only the upper half of the item, which is its item value.
     let value = items.cast::<u32>().load(2 * slot + 1);
-    // There are many ties if at least a quarter of the lanes have the same value as the next lane.
+    // Any equal keys count as ties here. There are many if at least a quarter of the lanes have the same
+    // value as the next lane.
     let next_lane_value = warp::shuffle(warp::FULL_MASK, value, (lane() + 1) % WARP_SIZE);
     warp::ballot(warp::FULL_MASK, value == next_lane_value).count_ones() >= WARP_SIZE / 4
 }
@@ -87,7 +89,7 @@ unsafe fn sort<const THREADS: u32>(
     let (thread, count, sample_len) = (thread_index(), items.len(), items.len() / SAMPLE_STEP);
     let (grouped, starts) = (scratch.get_mut(), bucket_starts.get_mut());
     let slot_of = |i: usize| thread + i as u32 * THREADS;
-    // Take one item from each `SAMPLE_STEP` adjacent items, and sort these by ranking them.
+    // Sample one item from each `SAMPLE_STEP` adjacent items, and sort the sample by ranking its items.
     if thread < sample_len {
         sample
             .get_mut()
@@ -102,7 +104,8 @@ unsafe fn sort<const THREADS: u32>(
     });
     block::sync();
 
-    // Find each item's bucket, and compute where the buckets start. Slots from `count` on are not loaded.
+    // Find each item's bucket. `starts` first counts the items of each bucket, and then receives each
+    // bucket's range of slots, as `end << 16 | start`. Slots from `count` on are not loaded.
     let thread_items: [u64; SORT_ITEMS_PER_THREAD] =
         from_fn(|i| items.load_if_below(slot_of(i), slot_of(i), count, 0));
     let buckets = count_below(thread_items, sorted_sample.get().slice(0, sample_len));
@@ -116,7 +119,7 @@ unsafe fn sort<const THREADS: u32>(
     }
     block::sync();
     // Move each item to its bucket in `grouped`. That frees `items`, so each of its slots temporarily holds
-    // the extent (`end << 16 | start`) of the bucket to which the slot belongs.
+    // the *extent* of the bucket to which the slot belongs: its range of slots, as `end << 16 | start`.
     //
     // The extent goes in the upper half of the slot, and the lower half is 0, which is a valid index. That
     // matters if the keys or the lengths have changed during the launch, so that an item occurs twice. Both
@@ -151,8 +154,8 @@ unsafe fn sort<const THREADS: u32>(
     block::sync();
 }
 
-/// Returns for each item how many of the sorted `boundaries` are smaller. The binary searches advance in
-/// lockstep, so that their loads overlap.
+/// Returns for each item how many of the sorted `boundaries` are smaller. There must be at least one
+/// boundary. The binary searches advance in lockstep, so that their loads overlap.
 #[inline(always)]
 fn count_below(
     items: [u64; SORT_ITEMS_PER_THREAD],

@@ -3,9 +3,10 @@
 //! The blocks *gather* their items in a list in the leader's shared memory: first all items in the splitter,
 //! and then the items that are better than the splitter. The leader sorts the list and writes the best `k`.
 //!
-//! An item is a 64-bit word with the item value in its upper half, as for [ranking](super::super::rank). Ties
-//! are selected by [tie-break preference](crate::primitives::ties), but sorted by index. The lower half
-//! therefore holds the preference for an item in the splitter, and the index for any other item.
+//! An item is a 64-bit word with the item value in its upper half, as for [ranking](super::super::rank).
+//! Among equal keys, the [tie-break preference](crate::primitives::ties) decides which are selected, but the
+//! index decides their order in the output. The lower half therefore holds the preference for an item in the
+//! splitter, and the index for any other item.
 
 use super::super::group::ServingGroup;
 use super::super::memory::{FastRowHeader, FastSortArguments, GatheredCounts, GroupExchange, SharedCell};
@@ -30,12 +31,13 @@ use cluster_topk_abi::policy::ServingMemory;
 /// The maximum number of items for the rank sort, which compares each item with all others. For more items,
 /// the bucket sort is faster.
 const MAX_RANK_SORT_ITEMS: u32 = 208;
-/// The bucket sort is skipped if the item values span more than this, which is the span of 32 powers of two.
-/// An `f32` has 2^23 values for each power of two. A zero or an infinity among the keys typically has that
-/// effect.
+/// The sample sort replaces the bucket sort if the item values span more than this, and there are more than
+/// [`MAX_RANK_SORT_ITEMS`] items. A zero or an infinity among the keys typically causes such a span. The
+/// limit is 32 powers of two, each of which has 2^23 `f32` values.
 const MAX_BUCKET_SORT_SPAN: u32 = 32 << 23;
-/// Replaces [`MAX_BUCKET_SORT_SPAN`] if there are many ties. Equal keys would overfill a bucket, unless the
-/// span is so small that the bucket sort also uses the indices to choose the buckets.
+/// Replaces [`MAX_BUCKET_SORT_SPAN`] if [many keys are equal](sample_sort::has_many_ties). Equal keys would
+/// overfill a bucket, unless the span is so small that the bucket sort also uses the indices to choose the
+/// buckets.
 const MAX_SPAN_WITH_TIES: u32 = 8;
 /// The number of lanes that work together on one item in the rank sort.
 const LANES_PER_ITEM: u32 = 2;
@@ -131,7 +133,8 @@ pub(in super::super) unsafe fn write_sorted<K: Key, const THREADS: u32, const IN
 /// # Safety
 ///
 /// The conditions of [`write_sorted`] apply. The list must have at most [`MAX_RANK_SORT_ITEMS`] items, so
-/// that [`GatheredCounts::finish_gather`] has padded it with items that are worse than any real item.
+/// that [`GatheredCounts::finish_gather`] has padded it with items that are worse than any real item. The
+/// call must prefer smaller indices, because the lower half of every item is written as its index.
 #[inline(always)]
 unsafe fn rank_sort_and_write<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     parameter: Parameter<ServingParams>,
@@ -185,8 +188,9 @@ unsafe fn bucket_sort_and_write<K: Key, const THREADS: u32, const IN_CLUSTER: bo
     let mut unsorted = memory.items.get_mut().slice(0, better_count + splitter_count);
     let max_sorted_items =
         (THREADS * SORT_ITEMS_PER_THREAD as u32).min(memory.items.get().len() - sample_sort::PADDING_ITEMS);
-    // If one sort cannot both select and order the items, or there are too many for it, rank the items in the
-    // splitter first. The winners get their indices back, and move to the slots just before the better items.
+    // Rank the items in the splitter first if their preferences are not their indices, or if the list is too
+    // long to sort. In the selected ones, the *winners*, the index replaces the preference. The winners move
+    // to the slots just before the better items.
     if !preference_is_index | (unsorted.len() > max_sorted_items) {
         // This thread's winner as `(rank, item)`. The rank stays `u32::MAX` if the thread has none.
         let mut winner = (u32::MAX, 0);

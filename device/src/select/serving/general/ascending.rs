@@ -49,7 +49,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
                 preference.index_of(list.load(position).min(preference.max_value()))
             });
         }
-        // The threads take the items bucket by bucket, so that the lanes of a warp write to nearby positions.
+        // The sorter has grouped the items into buckets of adjacent indices. The threads take the items in
+        // that order, so that the lanes of a warp write to nearby positions.
         let index_at = |position| if is_in_order { position } else { sorter.grouped_indices.load(position) };
         let rank = |index| if is_in_order { index } else { sorter.rank(index) };
 
@@ -80,7 +81,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         }
     }
 
-    /// Writes each item to the output position that `rank` gives, as a 32-bit index with or without its key.
+    /// Writes the selected items as 32-bit indices, with or without their keys. `index_at(i)` returns the
+    /// index of item `i`, which `map` translates, and `rank(index)` returns its position in the output row.
     /// Each thread handles `N` items at a time.
     ///
     /// # Safety

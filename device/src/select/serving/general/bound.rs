@@ -40,6 +40,7 @@ struct GeneralBoundSearch {
     max: u32,
     /// The item's rank among the values in `min..=max`, counted from 1.
     rank: u32,
+    /// The number of histogram passes that have already run.
     pass: u32,
     /// Whether the search is among keys that all equal `tied_key`. The values are then
     /// [tie-break values](super::buckets::tie_break_value) instead of ordered keys.
@@ -64,12 +65,14 @@ impl GeneralBoundSearch {
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREADS, IN_CLUSTER> {
     /// Samples the row, starts streaming it, clears the counts, and stores the bound in `memory.bound`. One
-    /// histogram pass finds the bound, unless the sample has outliers or ties.
+    /// histogram pass usually finds the bound, unless the sample has outliers or many equal keys.
+    ///
+    /// `attempt` chooses the sample. Attempt [`MAX_SAMPLE_ATTEMPTS`] stores a bound that every key passes.
     ///
     /// # Safety
     ///
     /// All threads of the block must call this together. No thread of the group may still be using this
-    /// block's slots or counts, and no copy into the rings may be in flight.
+    /// block's slots or counts, and no copy into the [rings](super::super::ring) may be in flight.
     #[inline(always)]
     pub(super) unsafe fn find_bound(
         &self,
@@ -101,15 +104,18 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
             if thread_index() < SAMPLE_BUCKETS / 4 {
                 counts.store16(4 * thread_index(), Vec16([0; 4]));
             }
+            // All blocks have the same sample, so a reduction within the block is enough.
             let BiasedMinMax { min, biased_max } =
                 ServingGroup::<THREADS, false>::SINGLE_BLOCK.reduce_min_max(min_max, exchange);
             (search.min, search.max) = (min, biased_max.max(min));
-            // Only the first pass uses a bias, which keeps the worst infinity out of the range.
+            // Only the first pass adds a bias to the maximum. The bias keeps the worse of the two infinities,
+            // which often marks a masked key, out of the range.
             if search.pass == 0 {
                 search.max = biased_max.wrapping_sub(order.infinity_wrap_bias).max(min);
                 search.initial_range = [min, search.max];
             } else if min == biased_max && !search.is_breaking_ties {
                 // All remaining sampled keys are equal, so search among their tie-break values from here on.
+                // These run from 1 to the number of keys.
                 let row = self.rematerialize();
                 columns = row.sample_ties(row.planned_sample().step, attempt, min);
                 search = GeneralBoundSearch {
@@ -120,7 +126,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
                     ..search
                 };
             }
-            // A gap puts all keys near zero into one bucket, which helps only in the first passes.
+            // A gap puts all keys near zero into one bucket. Later passes must be able to separate those
+            // keys.
             let has_gap = search.pass < 2 && !search.is_breaking_ties;
             let buckets = GeneralBuckets::new(search.min, search.max, order, has_gap, SAMPLE_BUCKETS);
             search.for_each_in_range(&columns, |value| counts.add(buckets.bucket_of(value), 1));
@@ -208,7 +215,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         let min_of_four_lanes = [1, 2]
             .into_iter()
             .fold(min, |best, lane_mask| best.min(warp::shuffle_xor(warp::FULL_MASK, best, lane_mask)));
-        // At least `rank` sets of four threads must exist, and have keys. Each set samples 16 keys per round.
+        // At least `rank` sets of four threads must exist, and have keys. A set samples 16 keys at a time,
+        // which stand for `16 * step` keys of the row.
         let is_rank_small = (4 * rank <= THREADS) & (16 * rank * step <= self.window().len());
         let range_end = if is_rank_small { min_of_four_lanes } else { min };
         BiasedMinMax { min, biased_max: range_end.wrapping_add(self.params.order.infinity_wrap_bias) }
@@ -233,6 +241,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         let bucket = find_bucket_of_rank::<8>(bound.sample_histogram.get(), search.rank);
         search.rank -= bucket.count_before;
         let [min_key, mut max_key] = search.initial_range;
+        // If the whole sample has too few items to reach the rank, the bound lets every key pass.
         let mut cutoff = Cutoff::ALL;
         if bucket.index < SAMPLE_BUCKETS {
             (search.min, search.max) = buckets.bucket_range(bucket.index);
@@ -244,7 +253,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
                 return false;
             }
             cutoff = if search.is_breaking_ties {
-                // A sampled key's index is known only to within `step`, so allow that much more.
+                // In `sample_ties`, each sampled key stands for `step` indices, so allow that many more.
                 Cutoff { ordered: search.tied_key, preference: search.max + step }
             } else {
                 Cutoff { ordered: search.max, preference: u32::MAX }

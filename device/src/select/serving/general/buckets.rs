@@ -8,8 +8,9 @@ use crate::primitives::region::ReadOnlyShared;
 use cluster_topk_abi::params::WordKeyOrder;
 use core::hint::select_unpredictable;
 
-/// Returns the value that replaces an item's key once a search has found that the k-th key is `tied_key`, and
-/// must choose among the ties. The search can then treat these values like ordered keys.
+/// Returns the value that replaces an item's key once a search has narrowed its range to the single key
+/// `tied_key`, and must choose among the items with that key. The search can then treat these values like
+/// ordered keys.
 ///
 /// A better key maps to 0, a tied key to its preference plus one, and a worse key to [`EMPTY_SLOT`].
 #[inline(always)]
@@ -29,8 +30,8 @@ pub(super) fn tie_break_value(tied_key: u32, ordered: u32, preference: u32) -> u
 ///
 /// Ordered keys are evenly spaced in the bits of a float, so most of a range that includes zero consists of
 /// tiny magnitudes, which few keys have. The gap keeps these from taking most of the buckets. It covers all
-/// magnitudes except the largest eight powers of two. For keys from −256 to 256, for example, all keys
-/// between −1 and 1 share the bucket of zero.
+/// magnitudes except the range's largest eight powers of two. For keys from −256 to 256, for example, all
+/// keys between −1 and 1 share the bucket of zero.
 #[derive(Clone, Copy)]
 pub(super) struct GeneralBuckets {
     min: u32,
@@ -59,7 +60,8 @@ impl GeneralBuckets {
         let gap_radius =
             if below_zero <= span { below_zero.max(above_zero).saturating_sub(uncollapsed_span) } else { 0 };
         let gap_len = below_zero.min(gap_radius) + above_zero.min(gap_radius);
-        // Use the smallest shift with which the values outside the gap fit in the buckets.
+        // Use the smallest shift with which the values outside the gap fit in the buckets. That is the number
+        // of bits in `span - gap_len`, minus the logarithm of `bucket_count`.
         let shift =
             bucket_count.leading_zeros().saturating_add(1).saturating_sub((span - gap_len).leading_zeros());
         Self { min, span, gap_end: below_zero.wrapping_add(above_zero.min(gap_radius)), gap_len, shift }
@@ -84,6 +86,7 @@ impl GeneralBuckets {
     #[inline(always)]
     pub(super) fn bucket_or(&self, value: u32, otherwise: u32) -> u32 {
         let is_within = value.wrapping_sub(self.min) <= self.span;
+        // Choose the result with a select instruction instead of a branch.
         opaque(select_unpredictable(is_within, self.bucket_of(value), otherwise))
     }
 
@@ -114,6 +117,7 @@ impl SharedCellValue for GeneralBuckets {
     #[inline(always)]
     fn load(words: ReadOnlyShared<u32>) -> Self {
         let Vec16([min, span, gap_end, gap_len]) = words.load16(0);
+        // The stored shift is already below 32. The `% 32` tells the compiler so.
         Self { min, span, gap_end, gap_len, shift: words.load(4) % 32 }
     }
 }

@@ -32,7 +32,8 @@ impl FirstPassOutcome {
     pub(super) const READY_TO_RANK: Self = Self(0);
     /// The search needs more passes over the candidates.
     const NEEDS_MORE_PASSES: Self = Self(1);
-    /// There are too few candidates or too many for the slots, so the row must be sampled and streamed again.
+    /// There are too few candidates or too many for the slots, or the blocks have used different bounds. The
+    /// row must be sampled and streamed again.
     pub(super) const RETRY_WITH_NEW_BOUND: Self = Self(2);
     /// No attempts at sampling a bound are left. The search starts over without a bound, and rereads all keys
     /// from global memory in each pass.
@@ -63,8 +64,8 @@ impl CandidateHistogram {
         Self { buckets: buckets.load(), histogram: histogram.get_mut() }
     }
 
-    /// Counts a candidate. A key below the buckets' range goes into the first bucket, and a key above it is
-    /// ignored.
+    /// Counts a candidate. A key that is better than the buckets' range goes into the first bucket, and a key
+    /// that is worse is ignored.
     #[inline(always)]
     pub(super) fn add(self, ordered: u32) {
         let (min_key, max_key) = self.buckets.range();
@@ -104,7 +105,8 @@ impl CandidateWriter {
         }
     }
 
-    /// Reserves `count` slots and returns the first. The slots may be past the end of the capacity.
+    /// Reserves `count` slots and returns the first. The slots may exceed the capacity, which
+    /// [`write`](Self::write) checks.
     #[inline(always)]
     pub(super) fn reserve(self, count: u32) -> u32 {
         self.candidate_count.fetch_add(0, count)
@@ -156,7 +158,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
     /// key.
     ///
     /// `is_split` says that this is the last block of a split row, which has loaded its candidates from the
-    /// slab. `is_last_attempt` says that the row was streamed without a bound.
+    /// slab. `is_last_attempt` says that no further sample may be tried. That attempt streams the row without
+    /// a bound.
     ///
     /// # Safety
     ///

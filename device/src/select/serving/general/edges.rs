@@ -14,7 +14,8 @@ use crate::stages::cutoff::Cutoff;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREADS, IN_CLUSTER> {
     /// Calls `visit(index, edge)` if this thread is responsible for an edge key. `index` is the key's index
-    /// in the window, and `edge` is its position among the edge keys.
+    /// in the [window](Self::window), the part of the row to select from, and `edge` is its position among
+    /// the edge keys.
     ///
     /// The first threads of the row's first block take one edge key each. No thread takes one if the row has
     /// no vectors.
@@ -32,15 +33,16 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         }
     }
 
-    /// Loads the edge keys into `edges` while the sample is being loaded, so that
+    /// Loads the bits of the edge keys into `edges` while the sample is being loaded, so that
     /// [`filter_edges`](Self::filter_edges) need not wait for them. The first warp calls this.
     #[inline(always)]
     pub(super) fn load_edges(&self, edges: &mut SharedRegion<u32>) {
         self.with_thread_edge(|index, edge| edges.get_mut().store(edge, load_key(&self.window(), index)));
     }
 
-    /// Stores the edge keys that pass `cutoff`, the row's bound, as candidates. The first warp calls this, or
-    /// all threads if the row has no vectors.
+    /// Stores the edge keys that pass the row's bound as candidates. `cutoff` is that bound: an ordered key,
+    /// and the largest preference that passes among the keys that equal it. The first warp calls this, or all
+    /// threads if the row has no vectors.
     #[inline(always)]
     pub(super) fn filter_edges(
         &self,

@@ -12,8 +12,8 @@ use crate::primitives::strided;
 use crate::primitives::vectors::{key_bits_in_vector, left_aligned_bits};
 use core::marker::PhantomData;
 
-/// The value of a slot that holds no key. An empty slot's preference is greater than that of any real key, so
-/// the slot is never selected.
+/// The value of a slot that holds no key. A real key can have this value too, but an empty slot's [tie-break
+/// preference](crate::primitives::ties) is greater than that of any real key, so the slot is never selected.
 pub(super) const EMPTY_SLOT: u32 = u32::MAX;
 
 /// Describes what a block's slots currently hold.
@@ -43,11 +43,12 @@ impl GeneralSlots {
 
 /// The part of a row that can be loaded as aligned 16-byte vectors.
 ///
-/// The keys before and after the vectors are the row's *edge keys*. If the keys are not contiguous in memory,
-/// there are no vectors, and every key is an edge key.
+/// The keys before and after the vectors are the row's *edge keys*. In a row without vectors, such as one
+/// whose keys are not contiguous in memory, every key is an edge key.
 pub(super) struct AlignedVectors<K> {
     pub(super) address: u64,
-    /// The number of keys before the first vector.
+    /// The number of the row's keys before the first vector. This differs from the fast path's *head*, whose
+    /// keys are outside the row.
     pub(super) head_len: u32,
     /// The number of vectors.
     pub(super) count: u32,
@@ -98,7 +99,7 @@ impl<K: Key> AlignedVectors<K> {
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREADS, IN_CLUSTER> {
     /// Loads this block's contiguous part of the row into its slots, as ordered keys. Also returns the
     /// minimum and the maximum of the keys that this thread has loaded. The maximum has a
-    /// [bias](BiasedMinMax) that excludes the worst infinity.
+    /// [bias](BiasedMinMax) that excludes the worse of the two infinities.
     ///
     /// The vectors stay aligned in the slots, so the edge keys at each end are padded with empty slots to a
     /// whole vector.
@@ -161,8 +162,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         (GeneralSlots { count, are_contiguous: true, first_index, are_in_global_memory: false }, min_max)
     }
 
-    /// Calls `visit(ordered_key, preference)` for each of this thread's keys in the window, except absent
-    /// keys. The keys are loaded from global memory with scalar loads, `N` at a time.
+    /// Calls `visit(ordered_key, preference)` for each of this thread's keys in the [window](Self::window),
+    /// except keys that are masked or skipped. The keys are loaded from global memory with scalar loads, `N`
+    /// at a time.
     #[inline(always)]
     pub(super) fn for_each_global_key<const N: usize>(&self, mut visit: impl FnMut(u32, u32)) {
         let window = &self.window();

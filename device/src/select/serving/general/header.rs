@@ -23,7 +23,7 @@ const WHOLE_ROW_OFFSET: u32 = 4;
 /// The window's [`AlignedVectors`]: their address (two words), the number of keys before them, and their
 /// count.
 const VECTORS_OFFSET: u32 = 8;
-/// The [`GeneralMethod`], followed by the rank and the size of the [`RowReader`].
+/// The [`GeneralMethod`], followed by the `rank` and the `block_count` of the [`RowReader`].
 const METHOD_OFFSET: u32 = 12;
 /// The offset of the row's first word in the call's mask, which says which keys may be selected (two words).
 const MASK_OFFSET: u32 = 16;
@@ -41,16 +41,19 @@ pub(super) struct GeneralMethod(u32);
 impl GeneralMethod {
     /// The block does nothing, because the row's first block handles the row alone.
     pub(super) const SKIP_ROW: Self = Self(0);
-    /// No search is needed, because either all keys or no keys are selected.
+    /// Either all keys or no keys are selected, so the block takes that many keys from the start of the row,
+    /// without a search.
     pub(super) const TAKE_FIRST_KEYS: Self = Self(1);
-    /// The block loads all of its keys into its slots in shared memory.
+    /// The block loads all of its keys into its slots in shared memory. The keys must fit and be contiguous,
+    /// and none may be masked or skipped.
     pub(super) const RESIDENT: Self = Self(2);
     /// The block streams its keys, and keeps only the candidates.
     const STREAMED: Self = Self(3);
 }
 
 impl GeneralRowHeader {
-    /// Loads the method and the reader. A barrier must have followed [`store_for_job`](Self::store_for_job).
+    /// Loads the method, and the block's rank among the blocks that read the row. A barrier must have
+    /// followed [`store_for_job`](Self::store_for_job).
     #[inline(always)]
     pub(super) fn method_and_reader(&self) -> (GeneralMethod, RowReader) {
         let Vec16([method, rank, block_count, _]) = self.0.get().load16(METHOD_OFFSET);
@@ -156,8 +159,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         self.load_segment(WHOLE_ROW_OFFSET)
     }
 
-    /// Returns the window's keys as aligned vectors. There are none if the keys are not contiguous, or if the
-    /// row is streamed and no warp has a ring buffer.
+    /// Returns the window's keys as aligned vectors. There are none if the keys are too few or not
+    /// contiguous, or if the row is not resident and no warp has a [ring buffer](super::super::ring).
     #[inline(always)]
     pub(super) fn vectors(&self) -> AlignedVectors<K> {
         let Vec16([low, high, head_len, count]) = self.header_words().load16(VECTORS_OFFSET);

@@ -41,10 +41,10 @@ impl KeyTest {
     #[inline(always)]
     pub(super) fn for_max_key<K: Key>(max_key: u32, order: &WordKeyOrder) -> Self {
         // A 16-bit key is tested in the upper half of a word, whose lower half may hold anything.
-        let unused_bits = if K::BYTES == 2 { 0xffff } else { 0 };
+        let unused_bits_mask = if K::BYTES == 2 { 0xffff } else { 0 };
         if let Some(float_limit) = order.float_bound_test(max_key) {
             Self { kind: KIND_FLOAT, limit: float_limit.to_bits(), ..Self::NEVER }
-        } else if let Some([factor, addend, limit]) = order.affine_bound_test(max_key, unused_bits) {
+        } else if let Some([factor, addend, limit]) = order.affine_bound_test(max_key, unused_bits_mask) {
             Self { kind: KIND_AFFINE, factor, addend, limit }
         } else {
             Self { kind: KIND_ORDERED, limit: max_key, ..Self::NEVER }
@@ -62,8 +62,8 @@ impl KeyTest {
         Self { kind, factor, addend, limit }
     }
 
-    /// Tests this lane's keys of a chunk, and returns a bitmask of the keys that pass. `load(i)` returns the
-    /// lane's vector `i`.
+    /// Tests this lane's keys of a chunk, and returns a bitmask in which bit `n` is set if the lane's key `n`
+    /// passes. `load(i)` returns the lane's vector `i`.
     #[inline(always)]
     pub(super) fn pass_mask<K: Key>(self, load: impl Fn(u32) -> Vec16, order: &WordKeyOrder) -> u32 {
         let batch: [Vec16; VECTORS_PER_BATCH] = from_fn(|i| load(i as u32));
@@ -76,8 +76,9 @@ impl KeyTest {
         // The kinds are checked one after another, with the most common kind first. Without `opaque`, the
         // compiler would reorder this chain into a search among the kinds.
         if self.kind == KIND_AFFINE {
-            // For the 16-bit key in the lower half of a word, the shifted factor also moves the key to the
-            // top bits.
+            // An even-numbered 16-bit key is in the lower half of its word. Its factor is shifted, so that
+            // the multiplication also moves the key to the upper half. For 32-bit keys, the two factors are
+            // equal.
             let factors = [opaque(self.factor << (32 - 8 * K::BYTES)), self.factor];
             let value = |i: usize| word_of(i).wrapping_mul(factors[i % 2]).wrapping_add(self.addend);
             quads.fold(0, |mask, quad| push_bits_at_most(mask, from_fn(|i| value(4 * quad + i)), self.limit))

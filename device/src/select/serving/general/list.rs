@@ -24,7 +24,8 @@ use cluster_topk_abi::policy::ServingMemory;
 /// Describes the items that a block must write.
 #[derive(Clone, Copy)]
 pub(super) struct GeneralItemList {
-    /// The part of the output row that receives the items in the block's list.
+    /// The part of the output row that receives the items that this block has listed. It is empty if the
+    /// block has sent them to the leader.
     pub(super) part: OutputPart,
     /// The number of the splitter's items that the block has received. Only the leader receives any.
     pub(super) splitter_count: u32,
@@ -44,7 +45,8 @@ impl GeneralItemList {
         Self { needed: next.0, ..Self::without_splitter(OutputPart { first: 1, len: 0, total: 0 }) }
     }
 
-    /// Returns the job's next outcome. This is valid only if [`has_work`](Self::has_work) is false.
+    /// Returns the job's next outcome. This is valid only if [`has_work`](Self::has_work) is false. A block
+    /// that simply has no items has a `needed` of 0, which is [`JobOutcome::DONE`].
     #[inline(always)]
     pub(super) const fn outcome(&self) -> JobOutcome {
         JobOutcome(self.needed)
@@ -64,8 +66,8 @@ impl GeneralItemList {
 }
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREADS, IN_CLUSTER> {
-    /// Lists the first `selected_count` keys of the window, for a row in which either all keys or none are
-    /// selected.
+    /// Lists the selected keys of a row that needs no search, because either all keys of its
+    /// [window](Self::window) are selected, or none.
     ///
     /// # Safety
     ///
@@ -102,6 +104,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         } else {
             let slot_region = slot_region.get();
             let mut dispatch = self.item_dispatcher(&splitter, total, counts, list, splitter_items);
+            // The items are either in the slots or in global memory, so only one of the two loops below
+            // visits any.
             let preferences = slot_region.slice(self.params.plan.slot_capacity, slots.count);
             strided(thread_index(), slots.count, THREADS)
                 .for_each(|i| dispatch(slot_region.load(i), preferences.load(i)));
@@ -137,8 +141,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         }
     }
 
-    /// Returns a closure that takes an item's value and preference. The closure lists an item that is better
-    /// than `splitter`, sends an item within `splitter` to the leader, and drops any other item.
+    /// Returns a closure that takes an item's [value](GeneralSplitter) and preference. The closure lists an
+    /// item that is better than `splitter`, sends an item within `splitter` to the leader, and drops any
+    /// other item.
     ///
     /// # Safety
     ///
@@ -173,8 +178,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
     /// Lists the items of a resident row that are better than `splitter`, and sends those within it to the
     /// leader.
     ///
-    /// Only a small fraction of the keys is selected. A thread therefore first builds bitmasks for up to 32
-    /// slots, and then visits only the flagged slots.
+    /// Usually only a small fraction of the keys is selected. A thread therefore first builds bitmasks for up
+    /// to 32 slots, and then visits only the flagged slots.
     ///
     /// # Safety
     ///

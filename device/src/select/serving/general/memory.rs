@@ -16,7 +16,7 @@ pub(super) struct GeneralMemory {
     pub(super) counts: GeneralCounts,
     pub(super) sums: GeneralClusterSums,
     pub(super) bound: GeneralBoundMemory,
-    /// The keys of a streamed row that come before and after its aligned vectors.
+    /// The bits of the keys of a streamed row that come before and after its aligned vectors.
     pub(super) edge_keys: SharedRegion<u32>,
     /// The result of the first pass over the candidates, which the first warp stores for the other warps.
     pub(super) first_pass_result: SharedRegion<u32>,
@@ -40,11 +40,12 @@ pub(super) struct GeneralMemory {
 /// The shared memory for the [recovery](super::recovery) of a split row. Recovery does not use the histogram
 /// of the keys or the slots, so it overlays them.
 pub(super) struct RecoveryMemory {
-    /// The best items so far. This region overlays the slots.
+    /// A buffer that contains the best items so far, among others. It overlays the slots.
     pub(super) items: SharedRegion<u64>,
     /// The number of items that have been appended, including any that did not fit.
     pub(super) item_count: SharedRegion<u32>,
-    /// The number of items that the recovery reads from its current source, such as the slab.
+    /// The number of positions that the recovery visits in the slab, or in the block's part of the row.
+    /// Thread 0 stores it for the other threads.
     pub(super) source_len: SharedRegion<u32>,
     /// The histogram of one radix digit of the items. It overlays [`GeneralCounts::histogram`].
     pub(super) histogram: SharedRegion<u32>,
@@ -80,8 +81,8 @@ pub(super) struct GeneralClusterSums {
 
 /// The shared memory that holds the bound of a streamed row, and the state of the search for that bound.
 pub(super) struct GeneralBoundMemory {
-    /// The bound as a [`Cutoff`](crate::stages::cutoff::Cutoff), and the key tests that are derived from it.
-    /// [`set_cutoff`](super::GeneralRow::set_cutoff) stores them.
+    /// The bound as a [`Cutoff`](crate::stages::cutoff::Cutoff), and the [key tests](super::key_test) that
+    /// are derived from it. [`set_cutoff`](super::GeneralRow::set_cutoff) stores them.
     pub(super) cutoff: SharedRegion<u32>,
     /// The buckets in which the candidates are counted.
     pub(super) candidate_buckets: SharedCell<GeneralBuckets>,

@@ -3,14 +3,14 @@
 //!
 //! ```text
 //! one thread finds the row in memory                           header
-//! if the block's keys fit in its slots (a resident row):
+//! if the block's keys are contiguous, cannot be absent, and fit in its slots (a resident row):
 //!     load them                                                fill
 //! else (a streamed row):
 //!     estimate a bound on the k-th key from a sample           sample, bound
 //!     keep and count the keys that pass the bound              stream, key_test, edges
 //!     for a split row, the last block takes all candidates     split
 //!     one warp finds the splitter in their histogram           candidates
-//! if that fails for a split row, select exactly instead        recovery, running_top_k
+//! if a split row has too many candidates, select exactly       recovery, running_top_k
 //! narrow the splitter until it has few keys                    splitter, buckets
 //! list the keys that are better than the splitter              list
 //! write them while the leader ranks the splitter's keys        write, ascending
@@ -126,14 +126,15 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool, 
 
 /// A block's view of the row that it processes on the general path.
 ///
-/// All threads of the group run the steps together, and branch only on values that are the same in all of
-/// them. The barriers inside the methods rely on this.
+/// All threads of the group run the steps together, and choose the next step only by values that are the same
+/// in all of them. The barriers inside the methods rely on this.
 #[derive(Clone, Copy)]
 struct GeneralRow<'m, K, const THREADS: u32, const IN_CLUSTER: bool> {
     parameter: Parameter<ServingParams>,
     params: ServingParams,
     group: ServingGroup<THREADS, IN_CLUSTER>,
-    /// The block's rank among the blocks of a split row. Each block of a split row is a group by itself.
+    /// The block's rank among the blocks of a split row, and the number of these blocks. Each block of a
+    /// split row is a group by itself.
     split_reader: RowReader,
     header: &'m GeneralRowHeader,
     key: PhantomData<K>,
@@ -190,8 +191,9 @@ impl<'m, K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'m, K, T
         self.rematerialize().list_selected(slots, splitter, k, memory)
     }
 
-    /// Streams a row that does not fit in the slots, finds the k-th key, and lists the block's selected
-    /// items. A block of a split row may instead return a list [without work](GeneralItemList::without_work).
+    /// Streams a row that is not [resident](GeneralMethod::RESIDENT), finds the k-th key, and lists the
+    /// block's selected items. A block of a split row may instead return a list [without
+    /// work](GeneralItemList::without_work).
     ///
     /// # Safety
     ///
@@ -274,8 +276,8 @@ impl<'m, K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'m, K, T
         !IN_CLUSTER && self.split_reader.block_count > 1
     }
 
-    /// Returns the block's rank among all blocks that read the row, whether they are a cluster or share a
-    /// split row.
+    /// Returns the number of blocks that read the row, and this block's rank among them, whether they are a
+    /// cluster or share a split row.
     #[inline(always)]
     fn reader(&self) -> RowReader {
         if IN_CLUSTER {
@@ -298,7 +300,7 @@ impl<'m, K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'m, K, T
         Self { params: self.parameter.get(), group, ..*self }
     }
 
-    /// Returns the mapping between the window's indices and their tie-break preferences.
+    /// Returns the mapping between the [window](Self::window)'s indices and their tie-break preferences.
     #[inline(always)]
     fn preference(&self) -> TiePreference {
         TiePreference::from_flags(self.params.call.flags, self.window().len())

@@ -3,7 +3,8 @@
 //!
 //! Recovery selects exactly, with a [`RunningTopK`]. It reads up to three sources in order, and so avoids
 //! having one block read the whole row. A block's *part* of the row consists of *pieces*, the ranges that it
-//! has streamed. A *plateau* is a frequent key that just fails the bound.
+//! has streamed. A *plateau* is a key with very many ties. The fast path may have set the bound just above
+//! one, so that its ties are not in the slab.
 //!
 //! ```text
 //! BLOCK_PART     the block's own pieces of the row; the block then publishes at most k items
@@ -11,8 +12,8 @@
 //! PLATEAU_TIES   if the slab has fewer than k items: the ties of a plateau, in tie-break order
 //! ```
 //!
-//! If these sources yield fewer than `k` items, the bound was too tight, and the last block reads the row
-//! alone.
+//! If these sources yield fewer than `k` items although the row has a bound, the last block starts again and
+//! reads the row alone.
 
 use super::super::JobOutcome;
 use super::super::fast::normalized_to_ordered;
@@ -53,7 +54,8 @@ impl RecoverySource {
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREADS, IN_CLUSTER> {
     /// Recovers a split row whose `outcome` is [`RECOVER_PART`](JobOutcome::RECOVER_PART) or
     /// [`RECOVER_SLAB`](JobOutcome::RECOVER_SLAB). If the recovery succeeds, the row's last block lists all
-    /// selected items. Any other block returns a list without work.
+    /// selected items. Any other block returns a list without work. If the recovery finds too few items, so
+    /// does the last block, with the outcome [`READ_ROW_ALONE`](JobOutcome::READ_ROW_ALONE).
     ///
     /// # Safety
     ///
@@ -67,7 +69,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         GeneralMemory { recovery: memory, counts, list, .. }: &mut GeneralMemory,
     ) -> GeneralItemList {
         begin_stage!("rescue");
-        // `select_from_source` sets the limit.
+        // The `limit` of 0 is a placeholder, which `select_from_source` replaces.
         let mut best = RunningTopK::<THREADS> { memory, k: self.window().selected_count(), limit: 0 };
         let mut source = if outcome == JobOutcome::RECOVER_PART {
             RecoverySource::BLOCK_PART
@@ -130,7 +132,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
     ) -> u32 {
         let RecoveryState { cutoff, pieces, .. } = state.recovery.load();
         let len = if source == RecoverySource::PLATEAU_TIES {
-            // The plateau is the first ordered key after the cutoff.
+            // The plateau is the best key that fails the bound. Its ties are sought only among a fixed number
+            // of the most preferred keys.
             best.limit = pack_item(cutoff.ordered.wrapping_add(1), u32::MAX);
             self.window().len().min(TIE_SEARCH_KEYS_PER_THREAD * THREADS)
         } else {
@@ -157,6 +160,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
                 // `min_key` excludes the keys that are better than a plateau, which `best` already has from
                 // the slab.
                 let (indices, min_key) = if source == RecoverySource::PLATEAU_TIES {
+                    // The keys are visited in tie-break order, so position `i` is a preference.
                     let index =
                         |i: u32| if i < len { reloaded_row.preference().index_of(i) } else { u32::MAX };
                     (
@@ -178,7 +182,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
 
     /// Returns the number of positions that the recovery visits in this block's part of the row.
     ///
-    /// The block visits one whole piece per round. The total is rounded up to a multiple of
+    /// The block visits one whole [piece](PieceLayout) per round. The total is rounded up to a multiple of
     /// [`ITEMS_PER_WARP`], and a final batch of `ITEMS_PER_WARP` positions covers the keys outside all
     /// pieces.
     #[inline(always)]
@@ -220,7 +224,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
     }
 
     /// Loads the keys at `indices`, and packs them into items. A key yields [`NO_ITEM`] if it is past the end
-    /// of the window, is absent, or has an ordered key below `min_key`.
+    /// of the [window](Self::window), is masked or skipped, or has an ordered key below `min_key`.
     #[inline(always)]
     fn load_row_items(&self, indices: [u32; ITEMS_PER_THREAD], min_key: u32) -> [u64; ITEMS_PER_THREAD] {
         let (window, order, preference) = (&self.window(), &self.params.order, self.preference());

@@ -1,4 +1,4 @@
-//! Selects the `k` best of any number of items in a single pass, without relying on a sample.
+//! Selects the `k` best of any number of items, reading each item once and without relying on a sample.
 //!
 //! Items that pass a limit are appended to a buffer until the buffer is full. A radix selection then keeps
 //! only the `k` best, and tightens the limit accordingly. An item is a `u64` from
@@ -19,7 +19,8 @@ pub(super) const NO_ITEM: u64 = u64::MAX;
 /// The number of items that a thread moves at a time while the buffer is compacted.
 const MOVED_ITEMS_PER_THREAD: usize = 4;
 
-/// The `k` best items that a block has seen so far, in shared memory.
+/// A buffer in shared memory that contains the `k` best items that a block has seen so far. It may also hold
+/// worse items, until it is full or the last batch has been inserted.
 pub(super) struct RunningTopK<'m, const THREADS: u32> {
     /// The buffer of items and the histogram. The buffer `memory.items` must have space for more than `k`
     /// items.
@@ -31,7 +32,7 @@ pub(super) struct RunningTopK<'m, const THREADS: u32> {
 }
 
 impl<const THREADS: u32> RunningTopK<'_, THREADS> {
-    /// Removes all items, and clears the histogram.
+    /// Removes all items, clears the histogram, and then waits at a barrier.
     ///
     /// # Safety
     ///
@@ -84,6 +85,7 @@ impl<const THREADS: u32> RunningTopK<'_, THREADS> {
     /// returned unchanged or also replaced.
     #[inline(always)]
     fn append<const N: usize>(&mut self, items: [u64; N], end: u32) -> [u64; N] {
+        // Cap the limit, so that `NO_ITEM` never passes it.
         let limit = self.limit.min(NO_ITEM - 1);
         let passing_count: u32 = (0..N).map(|i| u32::from(items[i] <= limit)).sum();
         if passing_count == 0 {
@@ -154,7 +156,7 @@ impl<const THREADS: u32> RunningTopK<'_, THREADS> {
             if thread_index() < WARP_SIZE {
                 let bucket = find_bucket_of_rank::<8>(histogram.get(), rank);
                 warp::sync(warp::FULL_MASK);
-                // Clear the histogram for the next pass.
+                // Clear the histogram for the next pass. Each lane clears its eight buckets.
                 [0, 4]
                     .into_iter()
                     .for_each(|offset| histogram.get_mut().store16(8 * lane() + offset, Vec16([0; 4])));

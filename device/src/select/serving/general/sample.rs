@@ -42,8 +42,8 @@ fn sampled_key_position(sample_index: u32, step: u32) -> u32 {
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREADS, IN_CLUSTER> {
     /// Samples one out of every `step` keys, as ordered keys.
     ///
-    /// `start_stream` is called just after the first loads have been issued, so that the sample does not wait
-    /// for the stream in the memory system's queues.
+    /// `start_stream` starts the copies that [stream](super::stream) the row. It is called just after the
+    /// sample's first loads have been issued, so that these do not queue behind the copies.
     #[inline(always)]
     pub(super) fn take_sample(
         &self,
@@ -65,7 +65,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
     #[inline(always)]
     pub(super) fn sample_ties(&self, step: u32, attempt: u32, tied_key: u32) -> GeneralSampleColumns {
         let preference = self.preference();
-        // The sample's key `i` is treated as if its index were `i * step`.
+        // The sample's key `i` is treated as if its index were `i * step`, which only approximates its real
+        // index.
         let index = |sample_index: u32| sample_index.wrapping_mul(step).min(preference.max_value());
         let value = |ordered, sample_index| {
             tie_break_value(tied_key, ordered, preference.for_index(index(sample_index)))
@@ -73,8 +74,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         self.sample_key_by_key(step, attempt, value, || ())
     }
 
-    /// Takes the sample with one vector load per round. This works only for the first attempt, and only if no
-    /// key can be absent.
+    /// Takes the sample with one vector load per round. This works only for the first attempt, and only if
+    /// the row has aligned vectors and no key can be masked or skipped.
     #[inline(always)]
     fn sample_by_vectors(&self, step: u32, mut start_stream: impl FnMut()) -> GeneralSampleColumns {
         let vectors = self.vectors();

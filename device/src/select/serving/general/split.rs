@@ -21,11 +21,12 @@ use core::ops::ControlFlow;
 const ENTRIES_PER_THREAD: usize = 8;
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREADS, IN_CLUSTER> {
-    /// Copies this block's candidates to the row's slab.
+    /// Copies this block's candidates to the row's slab, the part of the workspace that the row's blocks
+    /// share. If the block has too many candidates, it copies none, and must [recover](super::recovery).
     ///
-    /// Returns `Continue` only in the row's last block, and only if all candidates of the row fit. That
-    /// block's slots and histogram then hold all candidates, as if it had filtered the row alone. Otherwise
-    /// the function returns `Break` with the job's next outcome.
+    /// Returns `Continue` only in the last of the row's blocks to finish, and only if all candidates of the
+    /// row fit. That block's slots and histogram then hold all candidates, as if it had filtered the row
+    /// alone. Otherwise the function returns `Break` with the job's next outcome.
     ///
     /// # Safety
     ///

@@ -28,13 +28,14 @@ use core::array::from_fn;
 pub(super) struct GeneralSplitter {
     pub(super) min: u32,
     pub(super) max: u32,
-    /// The number of slots in the whole group whose value is in the range.
+    /// The number of the whole group's items whose value is in the range. It is 0 until a pass has counted
+    /// them.
     pub(super) count: u32,
     /// The k-th item's rank among the values in the range, counted from 1.
     pub(super) rank: u32,
-    /// The number of slots with a value below `min` in the blocks of a lower rank.
+    /// The number of items with a value below `min`, in the group's blocks that precede this block.
     pub(super) better_in_earlier_blocks: u32,
-    /// The number of slots with a value in the range in the blocks of a lower rank.
+    /// The number of items with a value in the range, in the group's blocks that precede this block.
     pub(super) count_in_earlier_blocks: u32,
     /// Whether the search is among keys that all equal `tied_key`. The values are then [tie-break
     /// values](tie_break_value) instead of ordered keys.
@@ -145,7 +146,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
                 );
             }
             begin_stage!("count");
-            // A gap puts all keys near zero into one bucket, which helps only in the first passes.
+            // A gap puts all keys near zero into one bucket. Later passes must be able to separate those
+            // keys.
             let has_gap = pass < 2 && !splitter.is_breaking_ties;
             let buckets = GeneralBuckets::new(
                 splitter.min,
@@ -209,8 +211,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
     }
 
     /// Narrows `splitter` to the bucket that holds the k-th item, according to the sum of the group's
-    /// histograms. If the buckets have too few items, sets `splitter` to the values after the last bucket and
-    /// returns false.
+    /// histograms, and returns true. If the buckets have too few items, sets `splitter` to the values after
+    /// the last bucket and returns false.
     ///
     /// # Safety
     ///
@@ -263,7 +265,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
 
     /// Prepares another pass: clears the counts, and shrinks `splitter` to the range of the values that
     /// actually occur in it. If all these values are the same key, the search switches to breaking that key's
-    /// ties.
+    /// ties. If the keys are reread from global memory, the range is not shrunk.
     ///
     /// # Safety
     ///

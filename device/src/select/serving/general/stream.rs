@@ -1,9 +1,11 @@
-//! Streams a row that does not fit in the slots, and collects the keys that pass the bound.
+//! Streams a row whose keys cannot simply be loaded into the slots, and collects the keys that pass the
+//! bound.
 //!
 //! Each streaming warp reads the row in *chunks* of 2 KiB, through a [ring](super::super::ring) of two
 //! buffers. The buffers are stored after the candidates, one in each half of the slot region.
 //!
-//! The bound is a [`Cutoff`]: an ordered key, and the largest preference that passes among that key's ties.
+//! The bound is a [`Cutoff`]: an ordered key, and the largest preference that passes among the keys that
+//! equal it. In this module, those keys are the *ties*, whether or not they equal the k-th key.
 
 use super::super::keys::{VECTORS_PER_BATCH, for_each_set_bit};
 use super::super::memory::{PieceLayout, RecoveryState};
@@ -72,6 +74,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
     fn ring_buffers(&self, slot_region: &mut SharedRegion<u32>) -> [Shared<u32>; 2] {
         let plan = &self.params.plan;
         let index = thread_index();
+        // The offset is in words, and a vector has four. The second buffer is at the same offset in the
+        // second half of the region.
         let first =
             plan.candidate_capacity() + 4 * (index / WARP_SIZE * VECTORS_PER_CHUNK + index % WARP_SIZE);
         [first, first + plan.slot_capacity].map(|first| slot_region.get_mut().slice(first, LANE_SPAN_WORDS))
@@ -121,6 +125,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
                 vectors.head_len,
                 AlignedVectors::<K>::KEYS_PER_VECTOR,
             );
+            // Round the start down to a whole chunk, because a chunk is judged by its first vector.
             vectors_with_ties =
                 if first < vectors.count { [first - first % VECTORS_PER_CHUNK, count] } else { [0, 0] };
         }
@@ -129,7 +134,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
     }
 
     /// Filters this block's keys, and stores the candidates in the slots. All candidates are counted,
-    /// including any that do not fit.
+    /// including any that do not fit. [`find_bound`](Self::find_bound) must have started the stream and
+    /// stored the bound.
     #[inline(always)]
     pub(super) fn collect_candidates(
         &self,

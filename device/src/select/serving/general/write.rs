@@ -53,12 +53,15 @@ pub(super) struct GeneralDestination<'p> {
     pub(super) indices: Global<u32>,
     /// A row with fewer selected items than this needs a call of [`GeneralRow::finish_row`].
     pub(super) finish_threshold: u32,
-    /// Whether each winner of the splitter can be written straight to the output, instead of being added to
-    /// the list first. This requires a `map`, and that no later step, such as a sort by key, reads the list.
+    /// Whether items can be written straight to the output, without being stored in the list first. These
+    /// items are the selected items of the splitter or, in the kernel for output in index order, all items
+    /// once they are sorted. This requires a `map`, and that no later step, such as a sort by key, reads the
+    /// list.
     pub(super) writes_directly: bool,
 }
 
 impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREADS, IN_CLUSTER> {
+    /// Returns whether the call sorts its output, by key or by index.
     #[inline(always)]
     fn sorts_output(&self) -> bool {
         self.params.call.flags.intersects(Flags::SORTED.union(Flags::BY_INDEX))
@@ -190,6 +193,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         // The listed indices are relative to the window, which starts after the first `forced_first` keys.
         let forced_first = self.params.call.options.eligibility.forced_first;
         let index = |position| self.listed_index(position, list.get()).wrapping_add(forced_first);
+        // The 1 is the number of items that a thread handles at a time.
         self.whole_row().write_row::<1>(self.output_row(), thread_index(), THREADS, part, index);
     }
 
@@ -212,7 +216,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         preference.index_of(list.load(position).min(preference.max_value()))
     }
 
-    /// Writes the k-th key, which is the worst of the `total` listed items, if the call asks for it.
+    /// Writes the k-th key, which is the worst of the `total` listed items, and the number of better keys, if
+    /// the call asks for them.
     ///
     /// # Safety
     ///
@@ -232,7 +237,7 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         }
     }
 
-    /// Sorts the `total` listed items, if the call asks for sorted output.
+    /// Sorts the `total` listed items by key or by index, if the call asks for either.
     ///
     /// # Safety
     ///
@@ -261,9 +266,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         }
     }
 
-    /// Writes 32-bit indices, with or without keys, which is the output that inference servers ask for. Each
-    /// thread handles `N` items at a time. This takes a third of the instructions of
-    /// [`write_generic`](Self::write_generic).
+    /// Writes the items in `list` and this thread's `winner` as 32-bit indices, with or without keys, which
+    /// is the output that inference servers ask for. Each thread handles `N` items at a time. This takes a
+    /// third of the instructions of [`write_generic`](Self::write_generic).
     ///
     /// # Safety
     ///

@@ -18,7 +18,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> ShortRowSelection<'_, K
     ///
     /// # Safety
     ///
-    /// All threads of the group must call this together, and the splitter must have few enough keys to rank.
+    /// All threads of the group must call this together, and the splitter must have [few enough keys to
+    /// rank](super::splitter::ShortRowSplitter::can_be_ranked).
     #[inline(always)]
     pub(super) unsafe fn write_in_any_order(
         &self,
@@ -42,8 +43,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> ShortRowSelection<'_, K
         } else {
             counts.listed_count.get_mut().fetch_add(0, self.better_mask.count_ones())
         };
-        // List each better key as its thread, with the number of its bit in that thread's key mask in the low
-        // five bits.
+        // The list entry of a better key is `thread_index << 5 | bit`, where `bit` is the key's bit in the
+        // thread's key mask.
         for_each_set_bit(self.better_mask, |bit| {
             list.store(next_slot, thread_index << 5 | bit);
             next_slot += 1;

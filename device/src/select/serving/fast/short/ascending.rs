@@ -1,5 +1,8 @@
 //! The last step for a short row whose items are written in index order. Each block holds a contiguous part
 //! of the row, so a prefix sum over the key masks gives each item its output slot, and no sort is needed.
+//!
+//! Some calls that accept any order use this step too, because for large `k` it is faster than
+//! [`any_order`](super::any_order).
 
 use super::super::output::KEY_TO_RELOAD;
 use super::ShortRowSelection;
@@ -166,9 +169,9 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> ShortRowSelection<'_, K
 /// An entry in the list of a block's selected keys, which has one slot for each of these keys.
 ///
 /// All selected keys of a vector get the same entry. The thread that reads a slot works out which key it
-/// stands for: the n-th slot of the vector stands for its n-th selected key. A thread's stores can then share
-/// their address and value registers. Otherwise each store would have to wait until the previous store had
-/// read its registers.
+/// stands for: the vector's n-th slot stands for its n-th selected key. Because the entries are equal, the
+/// stores for one vector can share their address and value registers. Otherwise each store would have to wait
+/// until the previous store had read its registers.
 struct ShortRowListEntry<K> {
     /// Three bit fields, from the highest to the lowest:
     ///
@@ -203,7 +206,8 @@ impl<K: Key> ShortRowListEntry<K> {
         let upper_bits = self.word >> Self::MASK_BITS;
         // Modulo the number of keys per vector, `upper_bits` is the slot of the vector's first selected key.
         let rank_in_vector = slot.wrapping_sub(upper_bits) % Self::KEYS_PER_VECTOR;
-        // Clear the lowest `rank_in_vector` set bits. The lowest remaining bit then belongs to the key.
+        // Clear the lowest `rank_in_vector` set bits, one with each `mask & (mask - 1)`. The lowest remaining
+        // bit then belongs to the key.
         let mask = (1..Self::KEYS_PER_VECTOR)
             .fold(self.word, |mask, i| mask & mask.wrapping_sub((rank_in_vector >= i).into()));
         // `mask & -mask` isolates the lowest set bit, and each key has two bits.

@@ -19,7 +19,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> ShortRowSelection<'_, K
     ///
     /// # Safety
     ///
-    /// All threads of the group must call this together, and the splitter must have few enough keys to rank.
+    /// All threads of the group must call this together, and the splitter must have [few enough keys to
+    /// rank](super::splitter::ShortRowSplitter::can_be_ranked).
     #[inline(always)]
     pub(super) unsafe fn gather_in_leader(
         &self,

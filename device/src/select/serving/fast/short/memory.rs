@@ -19,32 +19,35 @@ pub(super) struct ShortRowMemory {
     pub(super) splitter_items: SharedRegion<u64>,
     /// The translated index of each of the `splitter_items`. Used for output in any order.
     pub(super) translated_indices: SharedRegion<u32>,
-    /// 1 for each of the `splitter_items` that is selected, and 0 for the others. Used for output in index
-    /// order.
+    /// For each of the `splitter_items` that this block ranks, 1 if it is selected and 0 if not. Used for
+    /// output in index order.
     pub(super) winner_flags: SharedRegion<u32>,
     /// For each warp, the numbers of its selected keys in each of its vectors, packed into one word. Used for
     /// output in index order.
     pub(super) warp_selected_counts: SharedRegion<u32>,
     /// For each warp, the numbers of its ties on a plateau in each of its vectors, packed into one word.
     pub(super) warp_tie_counts: SharedRegion<u32>,
-    /// One word for each key that the block writes, which encodes the key's position. Sorted output does not
-    /// use it.
+    /// The keys that the block writes, each as one word that encodes the key's position. For output in any
+    /// order, it has only the keys that are better than the splitter. Sorted output does not use it.
     pub(super) list: SharedRegion<u32>,
     /// The items that the leader sorts. Overlays `list`.
     pub(super) gathered_items: SharedRegion<u64>,
-    /// One cached page entry per thread.
+    /// One word per thread, which caches the translated index of the first key of a page; see
+    /// [`page_entries`](super::page_entries).
     pub(super) page_entries: SharedRegion<u32>,
 }
 
 /// The histogram and the counters, which must be cleared for each row.
 pub(super) struct ShortRowCounts {
     pub(super) histogram: SharedRegion<u32>,
-    /// The number of keys better than the splitter that the block has listed.
+    /// The number of keys better than the splitter that the block has added to its list or, for sorted
+    /// output, to the leader's.
     pub(super) listed_count: SharedRegion<u32>,
     /// The number of items in the splitter that the block has sent for ranking.
     pub(super) sent_count: SharedRegion<u32>,
-    /// The number of winners either in the earlier blocks, or in this block and the later ones, depending on
-    /// which items the block ranks. For output in index order, it gives the block's first output slot.
+    /// A count of the selected keys in the splitter, from which a block derives its first slot for output in
+    /// index order. It covers either the earlier blocks, or this block and the later ones, depending on which
+    /// items the block ranks.
     pub(super) peer_winner_count: SharedRegion<u32>,
     /// The number of times that the histogram has been rebuilt. It is kept here because no register is free.
     pub(super) recounts: SharedRegion<u32>,

@@ -62,7 +62,8 @@ const fn keys_per_block(threads: u32) -> u32 {
     threads * FastPathParams::KEYS_PER_THREAD
 }
 
-/// Returns whether the row, including its head, fits in the registers of the block's cluster.
+/// Returns whether the row, including its head, fits in the registers of the block's cluster, or of the block
+/// alone without `IN_CLUSTER`.
 #[inline(always)]
 pub(super) fn fits_in_registers<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     row: &FastRow<'_, K, THREADS, IN_CLUSTER>,
@@ -84,8 +85,8 @@ struct ShortRowSelection<'p, K, const THREADS: u32, const IN_CLUSTER: bool> {
     splitter_mask: u32,
 }
 
-/// Selects from a row that fits in registers. Returns [`JobOutcome::USE_GENERAL_PATH`] if the row does not
-/// fit after all, or if its splitter cannot be ranked.
+/// Selects from a row that fits in registers. Returns [`JobOutcome::USE_GENERAL_PATH`] if the row turns out
+/// to be too long, has a NaN, or has a splitter that can be neither ranked nor handled as a plateau.
 ///
 /// If the launch loads the keys without waiting for the row's length (`early_load_len` is not 0), `row.len`
 /// is still the maximum length. The actual length is then loaded here, together with the keys.
@@ -164,7 +165,7 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     // one key per thread, so such calls use `write_ascending` even if they accept any order.
     //
     // The kernel has several inlined copies of this function. Only the copy for aligned rows with direct
-    // addressing contains both writers, because the other copies would spill registers.
+    // addressing and no cluster contains both writers, because the other copies would spill registers.
     let has_both_writers = !IN_CLUSTER
         && row.has_flag(FastPathFlags::DIRECT_ADDRESSING)
         && !row.has_flag(FastPathFlags::UNALIGNED);
@@ -191,7 +192,7 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     JobOutcome::DONE
 }
 
-/// Writes all keys of a row that has at most `k`, in index order.
+/// Writes all keys of a row in index order. The row must have at most `k` keys.
 ///
 /// # Safety
 ///
@@ -215,8 +216,9 @@ unsafe fn write_whole_row<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
 /// splitter, and its keys in the splitter. On a [`plateau`], the splitter is empty and the first mask has all
 /// selected keys.
 ///
-/// The returned splitter [cannot be ranked](ShortRowSplitter::can_be_ranked) if the row has a NaN, or if too
-/// many distinct keys share the bucket of the k-th key.
+/// The returned splitter [cannot be ranked](ShortRowSplitter::can_be_ranked) if the row has a NaN. The same
+/// is true if the k-th key is not found on a plateau, and its bucket either has too many keys or is the last
+/// bucket.
 ///
 /// # Safety
 ///

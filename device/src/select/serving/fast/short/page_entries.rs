@@ -33,7 +33,8 @@ impl BlockPageEntries {
         (self.first_index as i32).wrapping_shr(self.map.page_shift) as u32
     }
 
-    /// Starts loading the entry that this thread will cache, if its page starts before index `end`.
+    /// Starts loading the page-table entry that this thread will cache. Thread `t` takes the `t`-th page from
+    /// the block's first page on, and loads nothing unless that page starts before index `end`.
     #[inline(always)]
     pub(super) fn load_thread_entry(self, end: u32) -> u32 {
         // Without a table, nothing is loaded, and the entry is the call's constant index offset. This branch

@@ -39,10 +39,10 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
 ) -> (ShortRowSplitter, u32) {
     begin_stage!("plateau");
     let prefers_larger_index = row.has_flag(FastPathFlags::PREFER_LARGER_INDEX);
-    let worst = key_to_item_value(f32::NEG_INFINITY);
-    // The votes have no bias, so they all agree if their minimum equals their maximum.
-    let plateau = if votes.min == votes.biased_max { votes.min } else { worst };
-    let is_neg_infinity = plateau == worst;
+    let neg_infinity_value = key_to_item_value(f32::NEG_INFINITY);
+    // No bias was added to the votes, so `biased_max` is their maximum. They agree if it equals `min`.
+    let plateau = if votes.min == votes.biased_max { votes.min } else { neg_infinity_value };
+    let is_neg_infinity = plateau == neg_infinity_value;
     let [better, ties] = tile.compare_to_key(plateau);
     let ties = if is_neg_infinity & row.has_flag(FastPathFlags::SKIPS_NEG_INFINITY) { 0 } else { ties };
     let first_position = group.rank * keys_per_block(THREADS);
@@ -86,14 +86,14 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
 }
 
 /// Guesses the key of a plateau. Returns the minimum and the maximum of the item values for which the group's
-/// warps vote, so the two are equal if all votes agree.
+/// warps vote, so the two are equal if all votes agree. If no warp votes, the minimum exceeds the maximum.
 ///
 /// Each lane that has keys in the splitter proposes one of them. A warp votes only if at least two of its
 /// lanes make a proposal, and all proposals are the same.
 ///
 /// # Safety
 ///
-/// All threads of the group must call this together.
+/// The conditions of [`ServingGroup::reduce_min_max`] apply, with `exchange` as its memory.
 #[inline(always)]
 pub(super) unsafe fn vote_on_plateau_key<K: Key, const THREADS: u32, const IN_CLUSTER: bool>(
     tile: &ShortRowTile<K, THREADS>,

@@ -7,14 +7,15 @@ use crate::primitives::ordered_key::Key;
 use crate::primitives::region::SharedRegion;
 use crate::primitives::warp_inclusive_sum;
 
-/// The counts of a block's flagged keys, as one thread needs them to rank its own flagged keys by index.
+/// One thread's result of a prefix sum over a block's *flagged* keys, which are the keys that have a bit set
+/// in a [key mask](super::tile).
 #[derive(Clone, Copy)]
 pub(super) struct VectorPrefixCounts {
     /// For each of the thread's vectors, the number of flagged keys in the block that precede it. With 16-bit
     /// keys, a thread has only two vectors.
     pub(super) prefix: [u32; 4],
     /// The number of flagged keys in each of the thread's vectors. Each count is a bit field as wide as the
-    /// vector's part of a key mask.
+    /// vector's part of a key mask: 8 bits for 32-bit keys, and 16 bits for 16-bit keys.
     pub(super) packed_counts: u32,
     /// The number of flagged keys in the whole block.
     pub(super) block_total: u32,
@@ -56,7 +57,8 @@ impl VectorPrefixCounts {
         // the same vector, and the earlier lanes' keys in the same vector.
         //
         // Lane `i` loads the counts of warp `i`, or 0 if there is no such warp, and `sum` adds up the first
-        // two parts. These sums need 16 bits each, so a word holds two of them.
+        // two of these three terms. These sums need 16 bits each, so a word holds two of them. A shift by 16
+        // turns the count in the lower half into an earlier vector's count for the upper half.
         let counts = warp_counts.load_if_below(lane, lane, THREADS / WARP_SIZE, 0);
         let sum = |earlier_vectors: u32, same_vector: u32| {
             warp::reduce_add(

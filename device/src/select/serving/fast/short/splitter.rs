@@ -15,6 +15,9 @@ pub(super) const BUCKETS: u32 = WARP_SIZE * WARP_SIZE;
 const _: () = assert!(BUCKETS == FastPathParams::BUCKETS);
 
 /// The bucket that contains the k-th key, with the counts that one block needs to write its output.
+///
+/// If the k-th key is on a [plateau](super::plateau), the splitter is empty, and all selected keys count as
+/// better than it.
 #[derive(Clone, Copy)]
 pub(super) struct ShortRowSplitter {
     pub(super) bucket: u32,
@@ -50,8 +53,8 @@ impl ShortRowSplitter {
     /// Finds the splitter in the histograms of the group's blocks, which together must count more than `k`
     /// keys.
     ///
-    /// The last bucket also counts the padding outside the row. If it is the splitter, its `count` is
-    /// therefore reported as `u32::MAX`, so that it is never ranked.
+    /// The last bucket also counts the −∞ keys that stand in for positions outside the row. If it is the
+    /// splitter, its `count` is therefore reported as `u32::MAX`, so that it is never ranked.
     ///
     /// `vectors_in_flight` is the number of 16-byte vectors of the histogram that a lane loads at a time. It
     /// must be a constant: 2, 4 or 8.
@@ -81,6 +84,7 @@ impl ShortRowSplitter {
             group.sync();
         }
         let mut rank = k;
+        // This lane's part of `better_in_earlier_blocks`. The lanes' parts are summed after both searches.
         let mut earlier_better = 0;
         // Finds the bucket that contains `rank` among 32 buckets, one per lane, and subtracts the counts of
         // the buckets before it from `rank`. Returns that bucket, and two counts of this lane's own bucket:
@@ -93,8 +97,8 @@ impl ShortRowSplitter {
             earlier_better += if is_before { earlier_count } else { 0 };
             (warp::ballot(warp::FULL_MASK, is_before).count_ones(), count, earlier_count)
         };
-        // In a cluster, four warps add up the blocks' fine counts, so all four need to know the coarse
-        // bucket.
+        // In a cluster, `sum_counts` gives each warp eight counts to add up. Four warps therefore add up the
+        // 32 fine counts, and all four need to know the coarse bucket.
         let sums = group.sum_counts(ReadOnlyShared::new(coarse), &mut memory.coarse_sums);
         let searching_threads = if group.has_peers() { 4 * WARP_SIZE } else { WARP_SIZE };
         let coarse_bucket =

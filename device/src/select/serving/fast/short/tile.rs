@@ -55,8 +55,8 @@ impl<K: Key, const THREADS: u32> ShortRowTile<K, THREADS> {
             + (key / Self::KEYS_PER_VECTOR * Self::BLOCK_STRIDE + key % Self::KEYS_PER_VECTOR)
     }
 
-    /// Returns whether the row ends inside one of this warp's vectors. `len` is the number of keys from the
-    /// block's first position to the end of the row.
+    /// Returns whether the position just past the row's last key is in one of this warp's vectors. `len` is
+    /// the number of positions from the block's first position to the end of the row.
     #[inline(always)]
     fn row_ends_in_warp(len: u32) -> bool {
         // The warp's vectors start at multiples of `BLOCK_STRIDE` from its first key. The mask clears the
@@ -87,7 +87,8 @@ impl<K: Key, const THREADS: u32> ShortRowTile<K, THREADS> {
     }
 
     /// Starts loading this thread's vectors, for a block whose keys start at position `first` of the row.
-    /// Vectors that start past the end of the row are not loaded.
+    /// Vectors that start past the end of the row are not loaded. With 16-bit keys, only the first two
+    /// vectors of the result are used.
     ///
     /// # Safety
     ///
@@ -99,8 +100,8 @@ impl<K: Key, const THREADS: u32> ShortRowTile<K, THREADS> {
     ) -> [Vec16; 4] {
         let (keys, end) = (Self::keys_by_position(row), row.end_position());
         let thread_position = first + Self::position_in_block(thread::index(), 0);
-        // If both flags are set, `select_direct` may have set `head_len` to 0 to make the row fit in the
-        // registers. The vectors are then not aligned.
+        // For an unaligned row with direct addressing, `select_direct` may have set `head_len` to 0 to make
+        // the row fit in the registers. The vectors are then not aligned.
         let is_misaligned = row.has_flag(FastPathFlags::DIRECT_ADDRESSING | FastPathFlags::UNALIGNED)
             && keys.elements_to_align16() != 0;
         let warp_has_row_edge = || {
@@ -187,6 +188,7 @@ impl<K: Key, const THREADS: u32> ShortRowTile<K, THREADS> {
                 if Self::position_in_block(0, 2 * i as u32) < remaining { keys[i] } else { f32::NEG_INFINITY }
             });
         }
+        // The head is shorter than a vector, so only thread 0's first vector can contain it.
         if (first_index as i32) < 0 && thread_index == 0 {
             let head_len = opaque(first_index.wrapping_neg());
             keys = from_fn(|i| {
@@ -207,7 +209,7 @@ impl<K: Key, const THREADS: u32> ShortRowTile<K, THREADS> {
     ///
     /// # Safety
     ///
-    /// All threads of the group must call this together.
+    /// The conditions of [`ServingGroup::reduce_min_max`] apply, with `exchange` as its memory.
     #[inline(always)]
     pub(super) unsafe fn choose_buckets<const IN_CLUSTER: bool>(
         &self,
@@ -232,8 +234,10 @@ impl<K: Key, const THREADS: u32> ShortRowTile<K, THREADS> {
                     }
                 }
             });
+            // A thread whose best key is an outlier contributes nothing to the maximum. A NaN is kept.
             let max_key = if max_key >= outlier_magnitude { -outlier_magnitude } else { max_key };
-            // The opaque values keep the compiler from removing the enclosing branch. No bias is used here.
+            // The opaque values keep the compiler from removing the enclosing branch. No bias is added, so
+            // `biased_max` is the plain maximum.
             let [min, biased_max] = [min_key, max_key].map(|key| F32_ORDER.ordered(opaque(key.to_bits())));
             extremes = BiasedMinMax { min, biased_max };
         }
@@ -255,8 +259,8 @@ impl<K: Key, const THREADS: u32> ShortRowTile<K, THREADS> {
         buckets: ShortRowBuckets,
         histogram: &mut SharedRegion<u32>,
     ) {
-        // The bits of a biased bucket are `bias_bits + bucket`. Start the array `bias_bits` elements early,
-        // so that these bits can be used directly as the index.
+        // `biased_bucket_of` returns an `f32` whose bits are `bias_bits + bucket`. Start the array
+        // `bias_bits` elements early, so that these bits can be used directly as the index.
         let bias_bits = ROUNDING_BIAS.to_bits();
         let counts = histogram.get_mut().slice(bias_bits.wrapping_neg(), bias_bits + BUCKETS);
         self.for_each_vector(|vector| {
@@ -265,7 +269,8 @@ impl<K: Key, const THREADS: u32> ShortRowTile<K, THREADS> {
         });
     }
 
-    /// Returns two [key masks](self): the keys in buckets better than `splitter`, and the keys in `splitter`.
+    /// Returns two [key masks](self): the keys in better buckets than bucket number `splitter`, and the keys
+    /// in that bucket.
     #[inline(always)]
     pub(super) fn compare_to_splitter(&self, buckets: ShortRowBuckets, splitter: u32) -> [u32; 2] {
         if self.remaining_len == 0 {
@@ -315,6 +320,8 @@ impl<K: Key, const THREADS: u32> ShortRowTile<K, THREADS> {
     pub(super) fn mask_before(position: u32) -> u32 {
         let remaining = position.saturating_sub(thread::index() * Self::KEYS_PER_VECTOR);
         let stride = Self::BLOCK_STRIDE;
+        // One of the thread's vectors precedes `position` for each whole stride. The rest of the distance
+        // covers a part or all of the next vector.
         !u32::MAX.unbounded_shl(
             2 * (remaining / stride * Self::KEYS_PER_VECTOR
                 + (remaining % stride).min(Self::KEYS_PER_VECTOR)),
