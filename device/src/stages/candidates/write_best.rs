@@ -213,7 +213,7 @@ unsafe fn offsets_by_bisection<W: OrderedKey, const N: usize>(
         }
     });
     match tied_key {
-        // SAFETY: the branch is uniform across the warp, and `assign_offsets` returns the k-th key only if
+        // SAFETY: the branch is uniform across the warp, and `assign_offsets` returns its threshold only if
         // some of its ties are not selected.
         Some(kth) if TiePreference::matters(flags) => unsafe {
             offsets_with_tie_break(candidates, count, k, kth, flags)
