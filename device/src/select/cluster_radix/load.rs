@@ -56,11 +56,13 @@ impl LoadBatches {
     }
 }
 
-/// Initialises this block's shared memory and starts loading its keys. Includes a block barrier.
+/// Initialises this block's shared memory and starts loading its keys. Includes a block barrier. The threads
+/// then arrive at the cluster barrier that shows that all blocks have started, unless the group has one block
+/// or `T` uses the search for large k. The group's first merge of its histograms waits at that barrier.
 ///
 /// A batch of resident chunks can be read once [`wait_for_batch`] has returned for it, and a streamed chunk
-/// once [`RingSweep::wait_for_chunk`](ring::RingSweep::wait_for_chunk) has returned for it. Strided keys can
-/// be read as soon as this function returns.
+/// once [`RingSweep::wait_for_chunk`](ring::RingSweep::wait_for_chunk) has returned for it. The resident keys
+/// of a strided segment can be read as soon as this function returns.
 ///
 /// # Safety
 ///
@@ -142,6 +144,7 @@ where
     let memory = range.memory;
     let batches = LoadBatches::for_range(range);
     for batch in 0..batches.count() {
+        // The only arrival comes from this thread, when it starts the batch's copies.
         Mbarrier::new(memory.barriers, batch).init(1);
     }
     // Make the initialised mbarriers visible to the bulk copies below, which complete on them.
@@ -153,8 +156,8 @@ where
         if position == batch_end {
             let batch_keys = batches.keys_per_batch.min(range.resident_keys - position);
             // SAFETY: this is the only arrival of the phase, and the batch's copies transfer exactly this
-            // many bytes. The bytes fit in a block's shared memory, so their number is below the limit of
-            // 2^20.
+            // many bytes. The bytes fit in a block's shared memory, so their number is below an mbarrier's
+            // limit of 2^20 pending bytes.
             unsafe { Mbarrier::new(memory.barriers, batch).arrive_expect(batch_keys * K::BYTES) };
             batch_end = position + batch_keys;
             batch += 1;

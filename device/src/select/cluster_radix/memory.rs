@@ -12,7 +12,7 @@ use cluster_topk_abi::layout::{FixedRegion, TileGeometry};
 /// Indices into [`RadixSharedMemory::state`], an array of 32-bit words.
 ///
 /// In these names, a *better* key is better than the bucket that holds the k-th key, and a *tie* is any key
-/// in that bucket.
+/// in that bucket, even if it does not equal the k-th key.
 pub(super) mod state_word {
     /// The packed result of the latest radix pass (two words). Only the leader's copy is used.
     pub(crate) const PASS_RESULT: u32 = 0;
@@ -20,11 +20,12 @@ pub(super) mod state_word {
     pub(crate) const NEXT_BETTER_OFFSET: u32 = 2;
     /// The output offset for this block's next selected key in the k-th key's bucket.
     pub(crate) const NEXT_TIE_OFFSET: u32 = 3;
-    /// The number of this block's keys that are better than the k-th key's bucket. The leader does not keep
-    /// this count, because its histogram holds the sums of all blocks.
+    /// The number of this block's keys that are better than the k-th key's bucket, and have not been written
+    /// [early](NEXT_EARLY_OFFSET). The leader leaves this word at 0. It cannot read its own count from its
+    /// histogram, which holds the sums of all blocks.
     pub(crate) const BLOCK_BETTER_COUNT: u32 = 4;
-    /// The number of this block's keys in the k-th key's bucket. The leader does not keep this count, because
-    /// its histogram holds the sums of all blocks.
+    /// The number of this block's keys in the k-th key's bucket. The leader leaves this word at 0. It cannot
+    /// read its own count from its histogram, which holds the sums of all blocks.
     pub(crate) const BLOCK_TIE_COUNT: u32 = 5;
     /// The smallest key that any block read while it counted the delegates (up to two words). Only the
     /// leader's copy is used.
@@ -32,9 +33,9 @@ pub(super) mod state_word {
     /// The number of keys or delegates, over all blocks, in the bucket that the latest pass found. Only the
     /// leader's copy is used.
     pub(crate) const MERGED_BUCKET_COUNT: u32 = 8;
-    /// Three words that describe a bucket of this block's own histogram: its index, the number of items
-    /// before it, and the number of items in it. The [key sample](super::super::sample) instead stores two
-    /// bucket indices here.
+    /// Three words that describe a bucket of this block's own histogram: its index, the number of keys before
+    /// it, and the number of keys in it. The [key sample](super::super::sample) instead stores two bucket
+    /// indices here.
     pub(crate) const LOCAL_BUCKET: u32 = 9;
     /// The output offset for this block's next *early* key. The search for large k writes these keys, which
     /// are better than its current interval, before it knows the k-th key.
@@ -46,7 +47,8 @@ pub(super) mod state_word {
     /// The number of this block's candidates, including any that did not fit in the candidate buffer.
     pub(crate) const CANDIDATE_COUNT: u32 = 12;
     /// The number of keys that this block has sent to be [ranked](super::super::ranking). If the block
-    /// instead compares its own few ties with each other, this word counts those ties.
+    /// instead compares its own few keys that equal the k-th key with each other, this word counts those
+    /// keys.
     pub(crate) const SENT_COUNT: u32 = 13;
     /// One bit for each stage of the [ring](super::super::ring): the parity of the mbarrier phase in which
     /// the stage's latest copy completes.
@@ -67,7 +69,8 @@ pub(super) struct RadixSharedMemory<K, T> {
     /// Counters and other small values, indexed by the constants in [`state_word`].
     pub(super) state: Shared<u32>,
     /// One count for each bucket, followed by the *discard bucket*, which counts the keys that a pass
-    /// ignores.
+    /// ignores. At the end of the search, the array also holds the keys or indices that are compared with
+    /// each other.
     pub(super) histogram: Shared<u32>,
     /// Two words per warp. They are scratch space for block scans, and also hold [`Self::warp_min_keys`].
     pub(super) scan_scratch: Shared<u32>,
@@ -102,14 +105,17 @@ impl<K: Key, T: RadixTuning> RadixSharedMemory<K, T> {
             if T::POLICY.bits_per_pass < K::WIDTH.bits() { T::POLICY.bits_per_pass } else { K::WIDTH.bits() };
         let buckets = 1 << bits;
         assert!(buckets >= 4 && buckets <= 4 * Self::THREADS);
-        // Each thread loads at most one of the unaligned keys at the ends of the segment. Each end has fewer
-        // than `line_keys` of them, where `line_keys` is the number of keys between two aligned addresses.
+        // The next two assertions are unrelated to the buckets. They are here because every kernel evaluates
+        // this constant. Each thread loads at most one of the unaligned keys at the ends of the segment. Each
+        // end has fewer than `line_keys` of them, where `line_keys` is the number of keys between two aligned
+        // addresses.
         assert!(2 * (Self::GEOMETRY.line_keys() as u32 - 1) <= Self::THREADS);
         assert!(T::POLICY.load_align_bytes <= BASE_ALIGN);
         buckets
     };
-    /// The byte offset of the first stage. It is a constant because the stages need no stricter alignment
-    /// than the start of shared memory has.
+    /// The byte offset of the first stage. It is computed as if shared memory started at address 0. That is
+    /// valid for any start, because the stages need no stricter alignment than the start of shared memory
+    /// has.
     const STAGES_OFFSET: u32 = Self::GEOMETRY.stages_base(0) as u32;
     /// The number of keys in a full chunk, which is also the capacity of a stage.
     pub(super) const CHUNK_KEYS: u32 = Self::GEOMETRY.chunk_keys() as u32;
@@ -185,7 +191,8 @@ impl<K: Key, T: RadixTuning> RadixSharedMemory<K, T> {
         self.state.slice(state_word::SEGMENT, const { 2 * Segment::<u32>::SHARED_WORDS }).cast()
     }
 
-    /// The smallest key that any block read while it counted the delegates. Only the leader's copy is used.
+    /// The smallest key that any block read while it counted the delegates, as a value in the
+    /// [total order](crate::primitives::ordered_key::KeyOrder::total_order). Only the leader's copy is used.
     #[inline(always)]
     pub(super) fn min_key(&self) -> Shared<K::Ordered> {
         self.state.slice(state_word::MIN_KEY, 2).cast()

@@ -3,9 +3,9 @@
 //! 1. *Load.* Each block divides its portion of the segment into *chunks*. One bulk copy brings a chunk into
 //!    a *stage*, a buffer of the same size in shared memory (`load`). Chunks that get no stage are read from
 //!    global memory whenever a pass needs them.
-//! 2. *Bound.* The best key of each small group of keys is the group's *delegate*. A histogram of the
+//! 2. *Bound.* The best of the few keys that a thread holds at a time is their *delegate*. A histogram of the
 //!    delegates, merged across the cluster, gives a bound on the k-th key (`bound`). Keys that pass the bound
-//!    go to a candidate buffer (`candidates`).
+//!    go to a candidate buffer (`candidates`). If there are too few delegates, this step finds no bound.
 //! 3. *Radix passes.* Each pass counts the candidates in a histogram over the interval that contains the k-th
 //!    key, and narrows the interval to one bucket. The passes end when the selected keys are known
 //!    (`passes`).
@@ -35,11 +35,12 @@
 //! The planner chooses among three kernels:
 //!
 //! * `radix_resident` keeps as many keys as fit in shared memory (the *resident* keys), and reloads the
-//!   others from global memory in every pass. Its version with a fixed cluster size of 8 blocks is called the
-//!   *portable* kernel.
-//! * `radix_ring` streams all chunks through a ring of stages. That is faster when keys are read more than
-//!   once and several blocks share an SM.
-//! * `radix_large_k` also streams, and adds the search for large k.
+//!   others from global memory in every sweep. Its *portable* version has a fixed cluster size of 8 blocks,
+//!   which every GPU with clusters supports.
+//! * `radix_ring` streams all chunks through a ring of stages. That is faster than `radix_resident` when keys
+//!   are read more than once and several blocks share an SM.
+//! * `radix_large_k` also streams, and replaces the bound with an estimate from a sample. This is the *search
+//!   for large k*.
 //!
 //! **Cluster barriers.** A pass takes two barriers: one before the leader reads the sum of the histograms,
 //! and one before the other blocks read the leader's result. Finding the bound counts as a pass. The scatter
@@ -163,8 +164,8 @@ pub unsafe fn run<K: Key, T: RadixTuning>(params: &KernelParams) {
         // no other block accesses an idle block's shared memory.
         return;
     }
-    // Count the segment's delegates, to decide later whether there are enough to give a bound. The policy's
-    // `list_capacity` is the capacity of the candidate buffer.
+    // Compute how many delegates the segment has, to decide later whether there are enough to give a bound.
+    // The policy's `list_capacity` is the capacity of the candidate buffer.
     let delegate_groups = DelegateGroups::new(
         &split,
         &partition,
@@ -181,6 +182,7 @@ pub unsafe fn run<K: Key, T: RadixTuning>(params: &KernelParams) {
             destination.store(&segment, range.key_order, &group, offset, offset, key);
         }
         if thread::index() == 0 {
+            // `range.segment()` below reloads the segment from these words.
             segment.store_to_shared(memory.segment_words());
         }
         // SAFETY: the branch conditions so far are block-uniform, so all threads of the block get here.
@@ -204,7 +206,7 @@ pub unsafe fn run<K: Key, T: RadixTuning>(params: &KernelParams) {
 }
 
 /// Finds the k-th key and scatters the selected items to `destination`. These are steps 1 to 4 in the
-/// [module documentation](self).
+/// [module documentation](self). Returns whether the items may still need step 5, the sort.
 ///
 /// # Safety
 ///
@@ -231,8 +233,9 @@ unsafe fn select<K: Key, T: RadixTuning>(
     passes::select(range, group, destination, initial_bound)
 }
 
-/// Returns the order in which the blocks get their output offsets. Earlier blocks also take their ties first.
-/// This is what [`ScanOrder::from_contract`] returns for the requirements that `flags` encode.
+/// Returns the order in which the blocks get their output offsets. Earlier blocks also take their ties first,
+/// so the order is ascending if a deterministic set prefers smaller indices. This is what
+/// [`ScanOrder::from_contract`] returns for the requirements that `flags` encode.
 fn scan_order(flags: Flags) -> ScanOrder {
     if flags.contains(Flags::DETERMINISTIC) && !flags.contains(Flags::PREFER_LARGER_INDEX) {
         ScanOrder::Ascending

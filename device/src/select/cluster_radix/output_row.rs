@@ -1,5 +1,6 @@
-//! Writes a warp's selected items to consecutive offsets of the output row. There are two loops: the *dense*
-//! one is faster if many of the warp's keys are selected, and the *sparse* one if few are.
+//! Writes a warp's selected items to consecutive offsets of the output row, for
+//! [`scatter_by_warps`](super::scatter_by_warps). There are two loops: the *dense* one is faster if many of
+//! the warp's keys are selected, and the *sparse* one if few are.
 
 use super::chunk_range::ChunkRange;
 use super::tile::{ThreadTile, vectors_per_tile};
@@ -13,7 +14,7 @@ use crate::primitives::ordered_key::Key;
 pub(super) struct WarpRowWriter<K: Key> {
     /// The addresses of the row's keys and indices.
     pub(super) row: KeyIndexRow<K>,
-    /// The number of items in the row. Stores at larger offsets are dropped.
+    /// The number of items in the row. Stores at this offset or beyond are dropped.
     pub(super) len: u32,
 }
 
@@ -23,8 +24,8 @@ const MAX_SPARSE_KEYS_PER_32: u32 = 7;
 
 impl<K: Key> WarpRowWriter<K> {
     /// Writes the selected keys of the warp's tiles to consecutive offsets, starting at `first_offset`.
-    /// `selected_mask` has one bit per key of this lane's `tile`, which is the keys that the lane holds in
-    /// registers, and `count` is the number of selected keys in the whole warp.
+    /// `tile` is the keys that this lane holds in registers, and `selected_mask` has a bit set for each
+    /// selected one. `count` is the number of selected keys in the whole warp.
     ///
     /// # Safety
     ///
@@ -39,6 +40,7 @@ impl<K: Key> WarpRowWriter<K> {
         first_offset: u32,
         count: u32,
     ) {
+        // The warp has `keys_per_tile` times 32 keys.
         if count > const { MAX_SPARSE_KEYS_PER_32 * ThreadTile::keys_per_tile::<K>() as u32 } {
             // SAFETY: `count` is warp-uniform, so all lanes take this branch.
             unsafe { self.store_dense(range, tile, selected_mask, first_offset) };
@@ -52,7 +54,7 @@ impl<K: Key> WarpRowWriter<K> {
     ///
     /// # Safety
     ///
-    /// All lanes of the warp must call this together, with the same `next_offset`.
+    /// The conditions of [`Self::store`] apply, with `next_offset` as the first offset.
     #[inline(always)]
     unsafe fn store_dense<T: RadixTuning>(
         &self,
@@ -84,7 +86,7 @@ impl<K: Key> WarpRowWriter<K> {
     ///
     /// # Safety
     ///
-    /// All lanes of the warp must call this together, with the same `next_offset`.
+    /// The conditions of [`Self::store`] apply, with `next_offset` as the first offset.
     #[inline(always)]
     unsafe fn store_sparse<T: RadixTuning>(
         &self,

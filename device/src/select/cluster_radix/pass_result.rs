@@ -1,5 +1,6 @@
 //! The result of a radix pass: which bucket contains the k-th item, in the sum of all blocks' histograms, and
-//! what remains to be done.
+//! what remains to be done. In this file, an *item* is whatever the histograms have counted: a key or a
+//! delegate.
 
 /// The result of a radix pass. It is the same in every thread of the group.
 #[derive(Clone, Copy, Debug)]
@@ -25,7 +26,8 @@ pub(super) enum CountedItems<W> {
         /// the ordered key.
         min_key: W,
     },
-    /// The keys, or the candidates among them, which are counted in every radix pass after the bound.
+    /// The keys, or the candidates among them, which are counted in every pass except the one that finds the
+    /// bound.
     Keys {
         /// The outcome can be [`RadixPassOutcome::Rankable`] only if the k-th key's bucket has at most this
         /// many keys.
@@ -57,7 +59,8 @@ pub(super) enum RadixPassOutcome {
     WholeBucketSelected,
     /// Few enough items remain for [`ranking`](super::ranking) to compare them with each other.
     Rankable,
-    /// The bucket has too many items to rank, so another pass must subdivide it.
+    /// The bucket has too many items to rank, so another pass must subdivide it. If the bucket covers only
+    /// one key value, however, the caller ends the search, and the scatter chooses among the ties.
     NeedsAnotherPass,
 }
 

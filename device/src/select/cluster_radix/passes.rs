@@ -30,16 +30,17 @@ pub(super) enum RemainingWork {
 /// Finds the k-th key with radix passes, starting from `initial_bound`, and scatters the selected items to
 /// `destination`.
 ///
-/// As long as the keys in the interval would overflow the candidate buffers, each pass reads all keys. Once
-/// they fit, they are copied to the buffers, and later passes read only those. If few enough keys are
-/// expected to pass the initial bound, they are ranked without any pass, which also writes them in sorted
-/// order.
+/// A pass reads all keys if there is no bound yet, or if the keys in the interval would overflow the
+/// candidate buffers. Otherwise each block first copies its keys up to the interval's `max` to its buffer,
+/// once, and the passes read only the buffer, unless it has overflowed after all. If the output must be
+/// sorted and few keys are expected to pass the initial bound, the blocks first try to rank and write those
+/// keys without any pass.
 ///
 /// # Safety
 ///
 /// All threads of the group must call this together, right after `bound::find` has returned `initial_bound`.
-/// At least `k` ordered keys must be at most `initial_bound.interval.max`. No ordered key may be less than
-/// the interval's `min`, unless the bound comes from [`BoundSource::ResidentDelegates`].
+/// At least `initial_bound.interval.k` ordered keys must be at most that interval's `max`. No ordered key may
+/// be less than the interval's `min`, unless the bound comes from [`BoundSource::ResidentDelegates`].
 #[inline(always)]
 pub(super) unsafe fn select<K: Key, T>(
     range: &ChunkRange<'_, K, T>,
@@ -62,7 +63,8 @@ where
     let (mut candidates, mut is_buffered) = (RadixCandidates::from_all_keys(range), false);
     let buckets = const { RadixSharedMemory::<K, T>::BUCKETS };
     loop {
-        // Collect the candidates as soon as there is a bound and they are expected to fit.
+        // Collect the candidates as soon as they are expected to fit and there is a bound, which the first
+        // merge provides.
         if !is_first_merge && !is_buffered && !overflows_buffers {
             // SAFETY: the condition is the same in the whole group, and holds at most once.
             candidates = unsafe { RadixCandidates::collect_within_bound(range, interval.max) };

@@ -1,13 +1,14 @@
 //! Ranking, which ends the search when few keys remain. Every block sends its remaining keys to all blocks.
 //! Each block then counts, for each of its own keys, how many of all the remaining keys are better. That
 //! count is the key's rank, which determines its output offset. (In this file, `rank` on its own is a block's
-//! rank in the cluster, and a key's rank is called `item_rank`.)
+//! rank in the cluster, and a key's rank is called `item_rank`. An *item* is any key that is being ranked,
+//! whether or not it is selected.)
 //!
 //! After a radix pass, the keys are sent together with the counts that the [scatter](super::scatter) needs
 //! anyway. Ranking therefore takes no extra group barrier, whereas another pass would take two.
 //!
-//! If very few keys pass the [bound](super::bound), [`try_rank_all`] replaces both the passes and the
-//! scatter, and takes one group barrier. If the keys do not fit in the blocks'
+//! If the output must be sorted and very few keys pass the [bound](super::bound), [`try_rank_all`] replaces
+//! both the passes and the scatter, and takes one group barrier. If the keys do not fit in the blocks'
 //! [receive buffers](ReceiveBuffer), it takes a second barrier, and the passes follow.
 
 use super::candidates::RadixCandidates;
@@ -46,7 +47,7 @@ pub(super) const fn max_keys_after_bound<K: Key, T: RadixTuning>() -> u32 {
     } else {
         RadixSharedMemory::<K, T>::THREADS
     };
-    // The caller compares this limit with a count of delegates, and somewhat more keys than delegates pass
+    // `bound::find` compares this limit with a count of delegates, and somewhat more keys than delegates pass
     // the bound. An eighth is therefore left as a margin.
     limit * 7 / 8
 }
@@ -61,8 +62,8 @@ struct RankingItem<W> {
     preference: u32,
 }
 
-/// The buffer in which a block receives the items of all blocks. It has an equal part for each sender, and
-/// reuses the memory of the histogram.
+/// The buffer in which a block receives the items of all blocks. It reuses the memory of the histogram, and
+/// has an equal part for each sender. The number of parts is rounded up to a power of two.
 #[derive(Clone, Copy)]
 struct ReceiveBuffer<K> {
     /// The items. Each takes one word if its ordered key has 32 bits, and two words if it has 64.
@@ -97,6 +98,7 @@ impl<K: Key> ReceiveBuffer<K> {
         (rank * (self.capacity_per_block + 1) + slot) * Self::WORDS_PER_ITEM
     }
 
+    /// Loads the item that block `rank` has sent to `slot`.
     #[inline(always)]
     fn get(self, rank: u32, slot: u32) -> RankingItem<K::Ordered> {
         let offset = self.word_offset(rank, slot);
@@ -278,10 +280,12 @@ where
     let range = candidates.range;
     let (memory, receive_buffer, preference_mask) =
         (range.memory, ReceiveBuffer::<K>::new(range.memory, group), group.preference_mask());
+    // If the candidate buffer has overflowed, `u32::MAX` tells all blocks that the candidates do not fit.
     let count = candidates.buffered_count().unwrap_or(u32::MAX);
     let mut has_sent = false;
     if count <= receive_buffer.capacity_per_block {
-        // Each thread sends one candidate to one block per iteration.
+        // Each thread sends one candidate to one block per iteration. The group's size is rounded up to a
+        // power of two, so that a shift and a mask replace the division.
         let log2_group_size = group.width().next_power_of_two().trailing_zeros();
         for slot_and_rank in
             strided(thread::index(), count << log2_group_size, const { RadixSharedMemory::<K, T>::THREADS })

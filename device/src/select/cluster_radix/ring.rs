@@ -9,8 +9,8 @@
 //!
 //! Each stage has two mbarriers. [`full_barrier`] completes when the copy into the stage has finished, and
 //! [`empty_barrier`] completes when every thread has read the chunk. Only thread 0 waits for the empty
-//! barrier, before it refills the stage, so the warps need not run in lockstep. Thread 0 refills a stage only
-//! after it has also read the following chunk, so that it rarely has to wait.
+//! barrier, before it refills the stage, so the warps need not run in lockstep. If there are several stages,
+//! thread 0 refills one only after it has also read the following chunk, so that it rarely has to wait.
 //!
 //! Every thread arrives at the empty barrier. A warp barrier followed by one arrival per warp would be
 //! slower, and Compute Sanitizer's racecheck does not recognise the ordering that it provides.
@@ -63,6 +63,7 @@ impl RingSweep {
     {
         let (chunks, stages) = (chunk_count(range), stage_count(range));
         if chunks <= stages || scope == ChunkScope::InitiallyStaged {
+            // Each stage has been filled only once, by `start`, so its copy completes in phase 0.
             return Self {
                 phases: 0,
                 chunk: 0,
@@ -129,6 +130,7 @@ impl RingSweep {
                 self.phases ^= 1 << self.stage;
             }
             if thread::index() == 0 {
+                // Tell the compiler that this branch is rare, since only one thread of the block takes it.
                 cold_path();
                 // SAFETY: only thread 0 is here, and it has made its own arrival above.
                 unsafe { self.refill(range) };
@@ -178,8 +180,8 @@ impl RingSweep {
         }
     }
 
-    /// Ends the sweep, and records that the next sweep starts at the last chunk of this one and goes in the
-    /// opposite direction.
+    /// Ends the sweep. If it has refilled the stages, records that the next sweep starts at the last chunk of
+    /// this one and goes in the opposite direction.
     ///
     /// # Safety
     ///
@@ -235,6 +237,7 @@ where
         // The only arrival at a full barrier comes from the thread that starts the copy.
         full_barrier(range, stage).init(1);
     }
+    // The empty barriers are needed only if stages will be refilled.
     if chunk_count(range) > used_stages {
         for stage in 0..used_stages {
             empty_barrier(range, stage).init(const { RadixSharedMemory::<K, T>::THREADS });
@@ -243,6 +246,7 @@ where
     // Make the initialised mbarriers visible to the bulk copies below, which complete on them.
     fence::proxy_async();
     for stage in 0..used_stages {
+        // Chunk `i` goes to stage `i`.
         start_chunk_copy(segment, range, stage, stage);
     }
 }
@@ -306,7 +310,7 @@ unsafe fn start_chunk_copy<K: Key, T>(
     let source = segment.keys().slice(u64::from(range.first_index + position), len.into());
     let barrier = full_barrier(range, stage);
     // SAFETY: this is the only arrival of the phase, and the copy transfers exactly this many bytes, which is
-    // below the limit of 2^20.
+    // below an mbarrier's limit of 2^20 pending bytes.
     unsafe {
         barrier.arrive_expect(len * K::BYTES);
     }

@@ -7,7 +7,7 @@
 //! in the first or the last bucket, so a wrong estimate only costs another pass.
 //!
 //! If all sampled keys near the expected rank are equal, the interval consists of that key and its two
-//! neighbouring values. One pass then confirms that it is the k-th key.
+//! neighbouring values. One pass then shows whether it is the k-th key.
 
 use super::group::RadixGroup;
 use super::histogram::{scan_buckets, selected_in_bucket};
@@ -76,14 +76,16 @@ where
     group.increment_bucket(ordered.shr(shift).low_u32());
     // Compute the k-th key's expected rank in the sample, and a margin of about three standard deviations on
     // each side. If the rank is `r` from the nearer end of the sample, the standard deviation is at most √r,
-    // and `r / 2 + 4` is roughly 3√r for small `r`. The standard deviation is always less than 12, so a
-    // margin of 36 is enough. `k` and `len` are first scaled down, so that the product cannot overflow.
+    // and `r / 2 + 4` is roughly 3√r for small `r`. With up to 512 sampled keys, the standard deviation is
+    // always less than 12, so a margin of 36 is enough. `k` and `len` are first scaled down, so that the
+    // product cannot overflow.
     let scale_shift =
         (u32::BITS - len.leading_zeros()).saturating_sub(const { max_multiplicand_bits::<K, T>() });
     let expected_rank = ((k >> scale_shift) * sample_size / (len >> scale_shift).max(1)).min(sample_size);
     let margin = (expected_rank.min(sample_size - expected_rank) / 2 + 4).min(36);
     let (low_rank, high_rank) = (expected_rank.saturating_sub(margin), expected_rank + margin);
-    // Find the buckets that hold these two ranks. Each thread handles four buckets, and clears them.
+    // Find the buckets that hold these two ranks, clamped to `1..=sample_size`. Each thread handles four
+    // buckets, and clears them.
     let first_bucket = thread::index() * 4;
     let mut counts = Vec16([0; 4]);
     block::sync();
@@ -111,6 +113,7 @@ where
         if let Some(tied_key) = unsafe { common_key(memory, thread_key) } {
             // The two neighbouring values get the first and the last bucket, which also count all keys
             // outside the interval. The tied key thus has a bucket to itself.
+            // With a shift of 0, `from_shifted` only converts the number to an ordered key.
             let one = K::Ordered::from_shifted(1, 0);
             let (min, max) = (
                 tied_key.max(one).wrapping_sub(one),
@@ -119,6 +122,7 @@ where
             return KeyInterval { min, max, k };
         }
     }
+    // If the margin reaches past an end of the sample, the interval is unlimited on that side.
     KeyInterval {
         min: if low_rank == 0 {
             full_interval.min

@@ -5,10 +5,10 @@
 //! first. They are followed by the selected keys inside that interval. The code calls the keys inside the
 //! interval *ties*, although they need not be equal.
 //!
-//! In each part, the items are grouped by block in *scan order*, which is either ascending or descending
-//! rank. Each block adds its numbers of better keys and of ties to the counters of all later blocks. After
-//! one group barrier, a block's counters therefore hold the offsets of its first items, and it can write its
-//! items without waiting for any other block.
+//! In each part, the items are grouped by block in *scan order*, which is the ascending or the descending
+//! order of the blocks' ranks. Each block adds its numbers of better keys and of ties to the counters of all
+//! later blocks. After one group barrier, a block's counters therefore hold the offsets of its first items,
+//! and it can write its items without waiting for any other block.
 //!
 //! If the last pass left only a few ties, they are compared with each other instead, and their offsets come
 //! from their sorted order. See [`ranking`].
@@ -38,12 +38,14 @@ pub(super) struct SelectionBoundary<W> {
     pub(super) outcome: RadixPassOutcome,
 }
 
-/// Stores this block's selected items that belong to `round` in `destination`.
+/// Stores this block's selected items that belong to `round` in `destination`. In
+/// [`ScatterRound::EarlyBetterKeys`], it also copies the keys inside the interval to the candidate buffer.
 ///
 /// # Safety
 ///
 /// All threads of the group must call this together, after the radix pass that found `boundary`.
-/// [`ScatterRound::EarlyBetterKeys`] may be used only once, and only after a pass over all keys.
+/// [`ScatterRound::EarlyBetterKeys`] may be used only by the search for large k, only once, and only after a
+/// pass over all keys.
 #[inline(always)]
 pub(super) unsafe fn scatter<K: Key, T>(
     candidates: &RadixCandidates<'_, '_, K, T>,
@@ -58,6 +60,7 @@ pub(super) unsafe fn scatter<K: Key, T>(
     let range = candidates.range;
     let segment = range.segment();
     let better_total = segment.selected_count() - interval.k;
+    // By default every tie claims an offset, and the ties whose offset is below k are the selected ones.
     let mut cutoff = TieCutoff::ALL;
     let mut tie_order = TieOrder::FirstFound;
     if round == ScatterRound::EarlyBetterKeys {
@@ -131,7 +134,7 @@ pub(super) unsafe fn scatter<K: Key, T>(
 }
 
 /// Adds this block's number of better keys to [`state_word::NEXT_EARLY_OFFSET`] in all later blocks in scan
-/// order. Takes one block barrier and one group barrier.
+/// order. Takes one block barrier and, if the group has several blocks, one group barrier.
 ///
 /// # Safety
 ///
@@ -175,8 +178,9 @@ enum ScatterExchange {
 }
 
 /// Adds this block's numbers of better keys and of ties to the offset counters of all later blocks in scan
-/// order. The offsets of the ties start at `better_total`, the number of better keys in all blocks. Takes one
-/// block barrier and one group barrier.
+/// order. The offsets of the ties start at `better_total`, the number of better keys in all blocks. In
+/// [`ScatterRound::RemainingItems`], the offsets of the better keys start after the keys that were written
+/// early. Takes at most one block barrier and one group barrier.
 ///
 /// # Safety
 ///

@@ -1,5 +1,6 @@
-//! The [scatter](super::scatter)'s sweep over all keys of a block, for large k. The lanes of a warp cooperate
-//! so that adjacent lanes write to adjacent offsets, which coalesces the stores.
+//! The [scatter](super::scatter)'s sweep over all keys of a block. The search for large k uses it whenever
+//! the block's candidates are not in its candidate buffer. The lanes of a warp cooperate so that adjacent
+//! lanes write to adjacent offsets, which coalesces the stores.
 
 use super::memory::state_word;
 use super::output_row::{WarpRowWriter, next_lane_offset};
@@ -37,9 +38,11 @@ where
     let was_written_early = |key: K| {
         round == ScatterRound::RemainingItems && range.key_order.ordered(key) < early_write_limit.load(0)
     };
-    // Fast path for unsorted output that has only keys and 32-bit indices: look up the row's addresses once.
+    // `row` is a faster writer, which looks up the row's addresses only once. It exists if the output is
+    // unsorted, and consists of keys and 32-bit indices.
     let row = if selected.destination.sorts_output() { None } else { segment.key_index_row() };
     let row = row.map(|row| WarpRowWriter { row, len: k });
+    // In the early round, the `offset` of a key inside the interval is a slot of the candidate buffer.
     let store = |offset: u32, index: u32, key: K, is_better: bool| {
         if round == ScatterRound::EarlyBetterKeys && !is_better {
             range.store_candidate(offset, index, key);
@@ -82,8 +85,8 @@ where
             (interval_counter, warp_totals >> 16)
         };
         let (first_better, first_in_interval) = claim_warp_offsets(state, counter, count);
-        // The loop below writes the better keys first, unless the fast path writes them and leaves only the
-        // keys inside the interval.
+        // The loop below writes the better keys first, unless `row` writes them here and leaves only the keys
+        // inside the interval.
         let (mut remaining_mask, mut next_offset, mut is_better) = (better_mask, first_better, true);
         if let Some(row) = row {
             // SAFETY: the claimed offset and the count are warp-uniform.

@@ -28,7 +28,8 @@ pub(super) struct SelectedItems<'c, 's, 'p, K: Key, T> {
     pub(super) segment: Segment<'p, K>,
     /// Keys better than this interval are selected.
     pub(super) interval: KeyInterval<K::Ordered>,
-    /// Decides which keys inside `interval` are selected.
+    /// Decides which keys inside `interval` may be selected. If more of them pass it than are needed, only
+    /// those that get an offset below k are written.
     pub(super) cutoff: TieCutoff,
 }
 
@@ -57,6 +58,7 @@ pub(super) enum TieOrder {
 }
 
 impl<K: Key, T: RadixTuning> SelectedItems<'_, '_, '_, K, T> {
+    /// Returns whether a key is better than the interval, or is inside it and passes the cutoff.
     #[inline(always)]
     fn contains(&self, ordered: K::Ordered, index: u32) -> bool {
         ordered < self.interval.min || (ordered <= self.interval.max && self.cutoff.selects(index))
@@ -138,7 +140,8 @@ impl<K: Key, T: RadixTuning> SelectedItems<'_, '_, '_, K, T> {
         }
     }
 
-    /// Sweeps over all keys of the block, and writes the selected items.
+    /// Sweeps over all keys of the block, and writes the selected items. The search for large k uses
+    /// [`scatter_by_warps`](super::scatter_by_warps) instead.
     ///
     /// # Safety
     ///
@@ -171,7 +174,8 @@ impl<K: Key, T: RadixTuning> SelectedItems<'_, '_, '_, K, T> {
         if block_better.wrapping_add(selected_ties) == 0 {
             return;
         }
-        // A thread can stop early if the block has no better keys, and all offsets for ties have been taken.
+        // A thread can stop early if the block has no better keys, and the thread has been given an offset
+        // for a tie that is past the end of the row.
         let is_done = Cell::new(false);
         let mut scatter_tile = |tile: ThreadTile| {
             let (mut better_mask, mut tie_mask) = (0u32, 0u32);

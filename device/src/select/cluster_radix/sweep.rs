@@ -62,8 +62,8 @@ impl<'p, K: Key, T: RadixTuning> ChunkRange<'p, K, T> {
         }
     }
 
-    /// Issues an L2 prefetch for the first of the keys that do not fit in the stages. Only one thread should
-    /// call this.
+    /// Issues an L2 prefetch for the first [`PREFETCH_DISTANCE_STRIPES`] stripes of the keys that do not fit
+    /// in the stages. Only one thread should call this.
     #[inline(always)]
     pub(super) fn prefetch_nonresident(&self, segment: &Segment<'p, K>) {
         let first_unstaged =
@@ -74,7 +74,8 @@ impl<'p, K: Key, T: RadixTuning> ChunkRange<'p, K, T> {
     /// The number of keys in a stripe, which has one vector for each thread of the block.
     const KEYS_PER_STRIPE: u32 = RadixSharedMemory::<K, T>::THREADS * K::PER_VEC16 as u32;
 
-    /// Issues an L2 prefetch for up to `len` keys, starting at `position`. Only one thread should call this.
+    /// Issues an L2 prefetch for up to `len` keys, starting at `position`. Does nothing for a strided
+    /// segment. Only one thread should call this.
     #[inline(always)]
     fn prefetch(&self, segment: &Segment<'p, K>, position: u32, len: u32) {
         let end = self.chunk_key_count();
@@ -143,7 +144,8 @@ impl<'p, K: Key, T: RadixTuning> ChunkRange<'p, K, T> {
     }
 
     /// Like [`Self::for_each_streamed_tile`], but with a separate code path for full chunks, which needs no
-    /// bounds checks. This is faster, but inlines `visit` twice.
+    /// bounds checks. This is faster, but inlines `visit` twice. The separate path exists only if
+    /// [`Self::ONE_TILE_PER_THREAD`] holds.
     ///
     /// # Safety
     ///
@@ -309,6 +311,7 @@ impl<'p, K: Key, T: RadixTuning> ChunkRange<'p, K, T> {
     #[inline(always)]
     fn load_global_vector(&self, segment: &Segment<'p, K>, position: u32) -> Vec16 {
         if segment.is_contiguous() {
+            // `load16_once` keeps the vector out of the L1 cache.
             segment.keys().load16_once(u64::from(self.first_index + position))
         } else {
             Vec16::from_fn(|i| segment.load_key(self.first_index + position + i as u32))

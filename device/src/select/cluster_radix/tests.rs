@@ -107,6 +107,7 @@ fn launch_step<T: RadixTuning + 'static>(
         // SAFETY: the launch provides shared memory for `stages` stages.
         let memory = unsafe { RadixSharedMemory::<u32, T>::carve(stages) };
         let split = SegmentSplit::aligned(&geometry, segment.address(), segment.len());
+        // The 1 is the minimum number of chunks per block.
         let partition = ClusterPartition::new(&split, width, 1, ScanOrder::Ascending);
         let rank = cluster::rank();
         if partition.is_idle(rank) {
@@ -241,9 +242,11 @@ unsafe fn finish_start_barrier<T: RadixTuning>(group: &RadixGroup<u32, T>) {
 fn check_bound_and_buffer<T: RadixTuning + 'static>() {
     let mut bounded_cases = 0;
     for (seed, shape) in (0..60).zip(SHAPES.into_iter().cycle()) {
-        // Keys in buckets 3 to 15 of the first pass: at a bucket's start, at its end, or anywhere inside it.
+        // A key's highest four bits are its bucket in the histogram of the delegates. The keys are in buckets
+        // 3 to 15: at a bucket's start, at its end, or anywhere inside it.
         let to_key = |bits: u32| (3 + bits % 13) << 28 | [0, 0x0fff_ffff, bits >> 4][bits as usize / 13 % 3];
         let keys: Vec<u32> = random_keys(seed, 900, u32::MAX).into_iter().map(to_key).collect();
+        // There are five shapes, so each `k` is tried with every shape.
         let k = [1, 5, 20, 100][seed as usize / 5 % 4];
         let (bounds, buffered) = (SharedLog::new(), SharedLog::new());
         let (bound_log, buffer_log) = (bounds.clone(), buffered.clone());
@@ -340,6 +343,7 @@ fn radix_pass_and_scatter_select_the_k_smallest_keys() {
     for (seed, shape) in (0..60).zip(SHAPES.into_iter().cycle()) {
         // Each key value gets its own bucket.
         let keys = random_keys(seed, 800, BUCKETS);
+        // There are five shapes, so each `k` is tried with every shape.
         let k = [1, 60, 333, 700][seed as usize / 5 % 4];
         let result_log = SharedLog::new();
         let log = result_log.clone();
@@ -357,6 +361,7 @@ fn radix_pass_and_scatter_select_the_k_smallest_keys() {
                 let result = unsafe {
                     group.merge_and_find_bucket(
                         k,
+                        // A limit of 0 turns ranking off.
                         CountedItems::Keys { max_rankable: 0 },
                         HistogramMerge::PushAfterStart,
                     )
@@ -386,7 +391,7 @@ fn radix_pass_and_scatter_select_the_k_smallest_keys() {
     }
 }
 
-/// The cutoff selects exactly the requested number of a block's ties, and picks the smallest indices.
+/// The tie cutoff selects exactly the requested number of a block's ties, and picks the smallest indices.
 #[test]
 fn tie_cutoff_selects_the_smallest_indices() {
     const TIE: u32 = 3;

@@ -1,15 +1,15 @@
 //! The tie cutoff, which decides which of a block's ties are selected when the call asks for a deterministic
 //! set.
 //!
-//! Ties are selected by index. A tie's *preference* is its index or, if larger indices are preferred, its
-//! index counted from the other end. Ties with lower preferences are selected first, so a block selects the
-//! ties whose preference is below some limit.
+//! Ties are selected by index. A tie's *preference* is its index or, if larger indices are preferred, 2^31 −
+//! 1 minus its index. Ties with lower preferences are selected first, so a block selects the ties whose
+//! preference is below some limit.
 //!
-//! If a block has at most 32 ties in its candidate buffer, it compares them with each other while it writes
-//! them ([`lane_tie_rank`]). For more ties, an ordered scan over the keys would need a barrier for every
-//! tile. Instead, the block finds the limit with histograms of the preferences, just as the radix passes find
-//! the k-th key with histograms of the keys. That takes one sweep over the keys, or rarely two. Afterwards
-//! the ties can be visited in any order.
+//! If a block's candidates are in its candidate buffer and include at most 32 ties, it needs no limit, and
+//! compares the ties with each other while it writes them ([`lane_tie_rank`]). For more ties, an ordered scan
+//! over the keys would need a barrier for every tile. Instead, the block finds the limit with histograms of
+//! the preferences, just as the radix passes find the k-th key with histograms of the keys. Each histogram
+//! takes one loop over the block's candidates. Afterwards the ties can be visited in any order.
 
 use super::candidates::RadixCandidates;
 use super::group::RadixGroup;
@@ -56,6 +56,7 @@ pub(super) fn lane_tie_rank<K: Key, T: RadixTuning>(
 pub(super) struct TieCutoff {
     /// XORing an index with this mask gives its preference.
     preference_mask: u32,
+    /// The lowest preference that is not selected.
     limit: u32,
 }
 
@@ -73,6 +74,7 @@ impl TieCutoff {
     /// Returns whether a tie at `index` is selected.
     #[inline(always)]
     pub(super) fn selects(self, index: u32) -> bool {
+        // Unlike in C, `^` binds more tightly than `<`.
         index ^ self.preference_mask < self.limit
     }
 
@@ -143,8 +145,8 @@ impl TieCutoff {
             let bucket = unsafe { group.find_local_bucket(interval.k) };
             interval =
                 interval.narrow_to_bucket(bucket.index, shift, interval.k.wrapping_sub(bucket.count_before));
-            // An interval of one preference has exactly one tie, so the first condition would suffice. The
-            // second ends the loop even if the keys have changed since they were counted.
+            // An interval of one preference has exactly one tie, so the first condition below would suffice.
+            // The second ends the loop even if the keys have changed since they were counted.
             if bucket.count == interval.k || interval.min == interval.max {
                 return Self { preference_mask, limit: interval.max + 1 };
             }

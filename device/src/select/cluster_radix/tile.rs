@@ -23,8 +23,9 @@ pub(super) struct ThreadTile {
     pub(super) first_index: u32,
     /// The index in the segment of the first key of `second_vector`.
     pub(super) second_index: u32,
-    /// Whether the tile has any keys. A lane that has none must still take part in warp-wide operations, so
-    /// it gets an invalid tile that repeats the keys of another lane.
+    /// Whether the tile has any keys. It can be false only in a sweep by whole warps. There, a lane without
+    /// keys must still take part in warp-wide operations, so it gets an invalid tile that repeats the keys of
+    /// another thread.
     pub(super) is_valid: bool,
     /// If the tile was loaded from shared memory, subtracting this from a key's index gives the key's offset
     /// in [`staged_keys`](super::memory::RadixSharedMemory::staged_keys).
@@ -42,7 +43,7 @@ impl ThreadTile {
         keys
     }
 
-    /// Calls `visit(key, slot)` for each key of the tile.
+    /// Calls `visit(key, slot)` for each key of the tile, without checking [`Self::is_valid`].
     #[inline(always)]
     pub(super) fn for_each_key<K: Key>(&self, mut visit: impl FnMut(K, u32)) {
         for i in 0..K::PER_VEC16 {

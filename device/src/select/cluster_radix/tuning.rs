@@ -11,13 +11,13 @@ use cluster_topk_abi::policy::tunables::RADIX_THREADS;
 pub trait RadixTuning: Copy + core::fmt::Debug {
     /// The sizes of the blocks and of their buffers. The policy must be [valid](ClusterPolicy::is_valid).
     const POLICY: ClusterPolicy;
-    /// Whether every loop over the keys streams all of them through a ring of *stages*. A stage is a buffer
-    /// in shared memory for one *chunk*, which is the keys of one bulk copy. Without streaming, each stage
-    /// keeps one chunk for the whole kernel, and the threads load the other chunks directly from global
-    /// memory.
+    /// Whether all keys reach the threads through a ring of *stages*, which are refilled during a loop over
+    /// the keys if the keys do not all fit. A stage is a buffer in shared memory for one *chunk*, which is
+    /// the keys of one bulk copy. Without streaming, each stage keeps one chunk for the whole kernel, and the
+    /// threads load the other chunks directly from global memory.
     const STREAMS_CHUNKS: bool = false;
-    /// Whether the kernel uses the search for large k, which requires [`Self::STREAMS_CHUNKS`]. That search
-    /// gives correct results for any k.
+    /// Whether the kernel uses the search for large k (the module `large_k`), which requires
+    /// [`Self::STREAMS_CHUNKS`]. That search gives correct results for any k.
     const USES_LARGE_K_SEARCH: bool = false;
 
     /// Sorts `count` items in place with [`bucket_sort`](crate::primitives::bucket_sort::bucket_sort()),

@@ -29,7 +29,7 @@ pub trait ColumnItem: Copy {
     fn or_none(self, is_present: bool) -> Self;
     /// Returns the better item and then the worse one.
     fn sorted_pair(self, other: Self) -> (Self, Self);
-    /// Stores the item, with its first word at `index`.
+    /// Stores the item, with its first word at `index`. Its words are [`ColumnParams::THREADS`] apart.
     fn store(self, words: Shared<u32>, index: u32);
     /// Loads an item whose first word is at `index`.
     fn load(words: Shared<u32>, index: u32) -> Self;
@@ -67,6 +67,7 @@ macro_rules! impl_column_key {
 
             #[inline(always)]
             fn from_item(item: $item, order: &ColumnOrder) -> Option<Self> {
+                // The factor is plus or minus a power of two, so a shift and a negation undo it.
                 let invert = |map: AffineMap| {
                     let aligned = item.ordered().wrapping_sub(map.addend as $ordered);
                     let key = (aligned >> (<$ordered>::BITS - <$key>::BITS)) as $signed;
@@ -161,7 +162,8 @@ impl<W: OrderedKey> WideItem<W> {
         self.ordered
     }
 
-    /// Selects field by field, because a selection of whole structs could go through memory.
+    /// Returns `if_true` or `if_false`, without a branch. It chooses field by field, because the compiler
+    /// could choose between whole structs by copying them through memory.
     #[inline(always)]
     fn select(condition: bool, if_true: Self, if_false: Self) -> Self {
         Self {

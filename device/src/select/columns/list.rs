@@ -67,7 +67,8 @@ impl<T: ColumnItem, const N: usize> SortedList<T, N> {
 #[inline(always)]
 fn sort_runs<T: ColumnItem, const LEN: usize>(items: &mut [T; LEN], run_len: usize) {
     // Each level merges pairs of sorted runs of `sorted_len` items. Its steps compare items that are
-    // `distance` apart, and halve that distance.
+    // `distance` apart, and halve that distance. The loops have constant bounds, and the conditions inside
+    // skip the iterations that are not part of the network.
     for level in 0..LEN.ilog2() {
         let sorted_len = 1 << level;
         for step in 0..LEN.ilog2() {
@@ -85,6 +86,7 @@ fn sort_runs<T: ColumnItem, const LEN: usize>(items: &mut [T; LEN], run_len: usi
     }
 }
 
+/// Puts the better of two items at index `low`, and the worse one at `high`.
 #[inline(always)]
 fn compare_and_swap<T: ColumnItem, const LEN: usize>(items: &mut [T; LEN], low: usize, high: usize) {
     (items[low], items[high]) = items[low].sorted_pair(items[high]);
@@ -98,7 +100,8 @@ pub(super) struct SharedLists<T, const N: usize> {
 }
 
 impl<T: ColumnItem, const N: usize> SharedLists<T, N> {
-    /// The number of words that one slot of all lists takes.
+    /// The distance in words between two consecutive slots of a list. The lists of all threads are
+    /// interleaved.
     const WORDS_PER_SLOT: u32 = T::WORDS * ColumnParams::THREADS;
 
     /// Lays out the lists at the start of the block's shared memory.
@@ -112,6 +115,7 @@ impl<T: ColumnItem, const N: usize> SharedLists<T, N> {
         Self { words: Shared::carve(0, N as u32 * Self::WORDS_PER_SLOT), marker: core::marker::PhantomData }
     }
 
+    /// Stores `list` in the space of the block's thread with index `thread`.
     #[inline(always)]
     pub(super) fn store(self, thread: u32, list: &SortedList<T, N>) {
         for slot in 0..N {

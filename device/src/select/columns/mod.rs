@@ -2,7 +2,8 @@
 //!
 //! When a call selects along a middle dimension, the keys of one segment are far apart, but the keys of
 //! neighbouring segments are adjacent. So each thread walks down one segment, and the loads of a warp
-//! coalesce across segments. Short rows are the special case of an array with a single column.
+//! coalesce across segments. In an array of shape `[outer, length, inner]`, the segments are the *columns*.
+//! Short rows are the special case in which `inner` is 1.
 //!
 //! 1. Each thread loads a batch of keys, sorts it, and merges it into a sorted list in its registers. Sorting
 //!    networks do both, so the time does not depend on the keys.
@@ -18,10 +19,9 @@
 //! | --- | --- |
 //! | part | the range of a segment that one block reads |
 //! | slice | one of the threads of a block that share a segment; see [`ColumnBlock`] |
-//! | position | a key's distance from the end of its part that the tie-break prefers |
-//! | item | an ordered key together with its position |
+//! | position | a key's distance from the start of its part, or from the end if larger indices win ties |
+//! | item | an ordered key together with its position, whether or not the key is selected |
 //! | slot | the space for one item in a list, in the workspace or in the output |
-//! | absent key | a key that a mask excludes |
 
 mod item;
 mod list;
@@ -40,8 +40,8 @@ use role::ThreadRole;
 
 /// The body of the kernel, in which each thread keeps a list of its `N` best items. `N` is a power of two.
 ///
-/// Each step reads the parameters and derives the thread's role anew. Values that stayed live across the loop
-/// over the keys would take registers from the list.
+/// After the loop over the keys, the kernel reads the parameters and derives the thread's role again. Values
+/// that stayed live across that loop would take registers from the list.
 ///
 /// # Safety
 ///

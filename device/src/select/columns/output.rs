@@ -10,8 +10,9 @@ use crate::primitives::segment::Segment;
 use crate::primitives::strided;
 use cluster_topk_abi::params::{ColumnParams, ColumnPass, Flags};
 
-/// Writes the selected items of each of the block's segments. The threads that share a segment are its
-/// *slices*, and slice 0 has the items in `list`.
+/// Writes the selected items of each of the block's segments to the call's outputs or, in
+/// [`ColumnPass::Parts`], to the workspace. The threads that share a segment are its *slices*, and slice 0
+/// has the items in `list`.
 ///
 /// The items pass through shared memory. That lets all slices write, and lets a loop index the items, which
 /// is not possible in registers.
@@ -79,13 +80,15 @@ pub(super) unsafe fn write<K: ColumnKey, const N: usize>(
     let start =
         u64::from(outer).wrapping_mul(params.call.output_pitch).wrapping_mul(stride) + u64::from(inner);
     let has_padding = flags.contains(Flags::FILL);
+    // Padding fills the output slots that get no item, which may be more than the list has.
     let slot_count = if has_padding { segment.output_len() } else { segment.output_len().min(N as u32) };
     for slot in strided(role.slice, slot_count, slices) {
         let out_element = start + u64::from(slot) * stride;
         match item_in_slot(slot) {
             Some(item) => {
                 let mut index = walk.first + item.position();
-                // In the second launch, `index` is still a slot of the workspace, which holds the real index.
+                // In the launch that merges the parts, `index` is still a slot of the workspace, which holds
+                // the real index.
                 if params.pass == ColumnPass::Merge {
                     index = partial_indices(params).load(partial_element(params, &segment, index));
                     index &= !ColumnParams::USED_SLOT;
@@ -119,6 +122,7 @@ unsafe fn write_partial_item<K: Key>(
 ) {
     let element = partial_element(params, segment, slot);
     let key = index.map_or(K::ZERO, |index| segment.keys.load(segment.range.element(index)));
+    // The parameters do not include the lengths of the workspace's arrays, so `u64::MAX` stands in for them.
     Global::<K>::new(params.partial_keys, u64::MAX).store(element, key);
     partial_indices(params).store(element, index.map_or(0, |index| index | ColumnParams::USED_SLOT));
 }

@@ -28,6 +28,8 @@ pub(super) struct ColumnReader<K> {
 }
 
 impl<K: ColumnKey> ColumnReader<K> {
+    /// Creates the reader for the calling thread.
+    ///
     /// # Safety
     ///
     /// The conditions of [`run`](super::run) apply.
@@ -37,8 +39,8 @@ impl<K: ColumnKey> ColumnReader<K> {
         let role = ThreadRole::new(params);
         let segment = role.segment::<K>(params);
         let walk = role.walk(params, segment.len());
-        // The address of the segment's first key, and the distance between its keys in elements. The second
-        // launch reads the workspace, in which the segments are interleaved.
+        // The address of the segment's first key, and the distance between its keys in elements. The launch
+        // that merges the parts reads the workspace, in which the segments are interleaved.
         let (start, stride) = if params.pass == ColumnPass::Merge {
             (params.partial_keys + segment.id * u64::from(K::BYTES), params.call.num_segments)
         } else {
@@ -48,6 +50,7 @@ impl<K: ColumnKey> ColumnReader<K> {
         let mask_address = if booleans.address != 0 {
             booleans.address + booleans.starts.offset(role.segment) + u64::from(walk.first) * booleans.stride
         } else if segment.mask.is_present {
+            // `table_row(..).0` is the offset of the segment's row, in words of 4 bytes.
             params.call.options.eligibility.mask
                 + 4 * table_row(&params.call.options.eligibility.rows, segment.id).0
         } else {
@@ -99,8 +102,9 @@ impl<K: ColumnKey> ColumnReader<K> {
             |is_allowed: [bool; BATCH]| (0..BATCH).fold(0, |bits, i| bits | u32::from(is_allowed[i]) << i);
         let booleans = self.parameter.get().booleans;
         if booleans.address != 0 {
-            // SAFETY: the host has checked that the call's mask has a byte for every key. In the second
-            // launch, the mask is the highest byte of each index in the workspace.
+            // SAFETY: the host has checked that the call's mask has a byte for every key. In the launch that
+            // merges the parts, the mask is the highest byte of each index in the workspace, which is nonzero
+            // in the used slots.
             let bytes = unsafe {
                 StridedArray::<u8>::new(self.mask_address, booleans.stride as i32 * self.walk.direction)
             };
@@ -117,7 +121,8 @@ impl<K: ColumnKey> ColumnReader<K> {
     }
 }
 
-/// Elements of global memory at a fixed distance, which may be negative. An address takes one multiply-add.
+/// An array in global memory whose stride may be negative. Computing an element's address takes one
+/// multiply-add.
 #[derive(Clone, Copy)]
 struct StridedArray<T> {
     address: u64,

@@ -25,6 +25,8 @@ impl ThreadRole {
     pub(super) fn new(params: &ColumnParams) -> Self {
         let ColumnBlock { strips, slices, width } = params.block;
         // The block's threads form an array of shape `[strips, slices, width]`; see `ColumnBlock`.
+        // `rematerialize` and `opaque` make the compiler recompute the role at each call, instead of keeping
+        // it in registers.
         let (strip_and_slice, column) = width.div_rem(rematerialize::thread_index());
         let (strip, slice) = slices.div_rem(strip_and_slice);
         // Consecutive blocks take consecutive segments of one part, whose keys are close together.
@@ -34,15 +36,20 @@ impl ThreadRole {
         Self { segment: if is_active { segment } else { 0 }, part, slice, is_active }
     }
 
-    /// Returns the thread's segment with its bitmask, if it has one. A segment that is longer than its
-    /// bitmask is shortened, because the keys past the end of the bitmask cannot be selected.
+    /// Returns the thread's segment. If the call has a bitmask, the segment includes its row of the bitmask.
+    /// A segment that is longer than its bitmask is shortened, because the keys past the end of the bitmask
+    /// cannot be selected.
     ///
     /// # Safety
     ///
     /// `params` must describe live device memory, and the role must have been derived from it.
     #[inline(always)]
     pub(super) unsafe fn segment<K: Key>(self, params: &ColumnParams) -> Segment<'_, K> {
+        // `without_window` returns the whole segment. `Segment::new` would also leave out the keys that an
+        // option forces into the result, but this kernel has no such option.
         let mut segment = Segment::without_window(&params.call, self.segment.into());
+        // If the call selects along a middle dimension, the segment is a column, and `axis` locates its first
+        // key.
         if params.axis.inner_size.get() > 1 {
             segment.range.first = params.axis.offset(self.segment);
         }
@@ -57,7 +64,8 @@ impl ThreadRole {
     #[inline(always)]
     pub(super) fn walk(self, params: &ColumnParams, segment_len: u32) -> Walk {
         let start = self.part * params.keys_per_block;
-        // The second launch reads all of the segment's slots in the workspace, however long the segment is.
+        // The launch that merges the parts reads all of the segment's slots in the workspace, however long
+        // the segment is.
         let available =
             if params.pass == ColumnPass::Merge { u32::MAX } else { segment_len.saturating_sub(start) };
         let len = if self.is_active { available.min(params.keys_per_block) } else { 0 };

@@ -20,7 +20,7 @@ const CANDIDATE_COUNT_WORD: u32 = 2;
 /// Describes one block's list of candidates.
 #[derive(Clone, Copy)]
 pub(super) struct GatherListHeader<W> {
-    /// The bound that the block has filtered its keys with. Every item of the block that passes it is a
+    /// The bound that the block has filtered its keys with. Every key of the block that passes it is a
     /// candidate.
     #[cfg_attr(not(feature = "cluster"), allow(dead_code, reason = "only the cluster kernel reads it"))]
     pub(super) cutoff: Cutoff<W>,
@@ -29,7 +29,8 @@ pub(super) struct GatherListHeader<W> {
 }
 
 /// Reads the block's keys, and stores up to `capacity` of those that pass `cutoff` in `list`, which is in the
-/// block's own shared memory. Returns the header that describes the list.
+/// block's own shared memory. Returns the header that describes the list. The candidates may also include a
+/// few keys that equal the cutoff's key but have a less preferred index; see [`filter`].
 ///
 /// # Safety
 ///

@@ -36,16 +36,15 @@ pub(super) unsafe fn select_and_write<K: Key, const THREADS: u32>(
     let key_order = KeyOrder::from_params(params);
     // `opaque` stops the compiler from computing the memory layout at the start of the kernel and keeping it
     // in registers.
-    let list_capacity = opaque(params.launch.list_capacity);
-    let memory =
-        SampledClusterPolicy::selection_memory(THREADS, <K::Ordered as Scalar>::BYTES, list_capacity);
+    let max_selected = opaque(params.launch.list_capacity);
+    let memory = SampledClusterPolicy::selection_memory(THREADS, <K::Ordered as Scalar>::BYTES, max_selected);
     let mut search = KthSearch::over_full_range::<K>(segment.selected_count());
-    // First try to select with a single histogram. That attempt declines (writes nothing) if a bucket is
-    // too full.
+    // First try to select with a single histogram. If a bucket is too full, that attempt writes nothing and
+    // returns `Declined`, with the range of the candidates' keys.
     if let Some(source) = &candidates {
-        // SAFETY: the launch provides this memory, laid out for `list_capacity` items.
+        // SAFETY: the launch provides this memory, laid out for `max_selected` items.
         let select =
-            unsafe { BucketSelect::<_, THREADS, BUCKETS>::carve(memory.select_memory(), list_capacity) };
+            unsafe { BucketSelect::<_, THREADS, BUCKETS>::carve(memory.select_memory(), max_selected) };
         let BucketSelectOutcome::Declined { min_key, max_key } =
             select.write_best(segment, key_order, source)
         else {
@@ -54,7 +53,8 @@ pub(super) unsafe fn select_and_write<K: Key, const THREADS: u32>(
         search = KthSearch { min_key, max_key, ..search };
     }
 
-    // Fall back to radix passes. The leader works alone, so it reads the keys as rank 0 of a group of 1.
+    // Fall back to radix passes, in which `refine` finds the cutoff, a threshold on key and index that
+    // exactly the k best items pass. The leader works alone, so it reads the keys as rank 0 of a group of 1.
     let keys = GlobalKeys::<K, THREADS>::new(segment, key_order, 0, 1);
     let source = CandidatesOrKeys { candidates, keys: &keys };
     let mut group = BlockGroup::<THREADS, BUCKETS>::new(&memory);
@@ -74,7 +74,7 @@ unsafe fn write_within_cutoff<K: Key, const THREADS: u32>(
     source: &impl ItemSource<K::Ordered>,
     cutoff: Cutoff<K::Ordered>,
 ) {
-    let (key_order, list_capacity) =
+    let (key_order, max_selected) =
         (KeyOrder::from_params(segment.params), opaque(segment.params.launch.list_capacity));
     // This is the layout that `SampledClusterPolicy::selection_memory` returns. Its capacity for candidates
     // is 0, because the candidates are in the cluster's lists.
@@ -82,10 +82,10 @@ unsafe fn write_within_cutoff<K: Key, const THREADS: u32>(
         GridPolicy { threads: THREADS, buckets: BUCKETS },
         <K::Ordered as Scalar>::BYTES,
         0,
-        list_capacity,
+        max_selected,
     );
     // With a capacity of 0, `sort.set_or_write` writes each item straight to the output row.
-    let sort_capacity = if segment.flags().contains(Flags::SORTED) { list_capacity } else { 0 };
+    let sort_capacity = if segment.flags().contains(Flags::SORTED) { max_selected } else { 0 };
     let mut group = BlockGroup::<THREADS, BUCKETS>::new(&memory);
     let sort =
         SortBuffer::<K::Ordered, THREADS, SORT_ITEMS_PER_THREAD>::carve(memory.list_or_sort, sort_capacity);

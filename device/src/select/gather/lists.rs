@@ -4,6 +4,7 @@
 //! Each block first collects its candidates in its own shared memory. It then copies them to its list in the
 //! leader, and sends a header with their number to every block of the cluster. Each block calls
 //! `signal_started`, `wait_until_started`, `send_to_leader`, `broadcast_header` and `sync`, in that order.
+//! The leader skips `send_to_leader`, because its list is already in place.
 
 use super::candidates::GatherListHeader;
 use super::prologue::GatherMember;
@@ -129,8 +130,9 @@ impl<'p, W: OrderedKey> GatherLists<'p, W> {
     }
 
     /// Writes this block's header to every block of the cluster, and fences the block's writes to other
-    /// blocks. All threads of the block must call this function after they have sent their candidates. Every
-    /// block of the cluster must have started, and none may have exited.
+    /// blocks. All threads of the block must call this function after they have sent their candidates, of
+    /// which thread `t` must have sent the slots `t`, `t` plus the block size, and so on. Every block of the
+    /// cluster must have started, and none may have exited.
     #[inline(always)]
     pub(super) fn broadcast_header(&self, header: GatherListHeader<W>) {
         if thread::index() < self.member.group_size {
@@ -157,9 +159,9 @@ impl<'p, W: OrderedKey> GatherLists<'p, W> {
         }
     }
 
-    /// Writes the leader's headers for `count` candidates that fill the lists contiguously, starting with the
-    /// first list. These candidates must include the k best items. All threads of the leader must call this
-    /// function.
+    /// Writes the headers in the leader's memory for `count` candidates that the leader has stored there
+    /// itself, filling one list after another. These candidates must include the k best items. All threads of
+    /// the leader must call this function.
     #[inline(always)]
     pub(super) fn set_contiguous_headers(&self, count: u32) {
         let rank = thread::index();
@@ -194,7 +196,8 @@ impl<'p, W: OrderedKey> GatherLists<'p, W> {
         }
     }
 
-    /// Returns the number of candidates that fit in one block's list.
+    /// Returns the number of candidates that fit in one block's list. This is not
+    /// [`LaunchParams::list_capacity`], which limits the number of selected items.
     #[inline(always)]
     pub(super) fn list_capacity(&self) -> u32 {
         self.launch.candidate_capacity

@@ -1,11 +1,13 @@
 //! Selects the k best keys of a long segment with a group of thread blocks. The blocks usually read the keys
-//! once, and synchronise with each other once. One block, the *leader*, combines their results.
+//! once, and synchronise with each other once. One block, the *leader*, combines their results. In the
+//! cluster kernel, the leader is the block of rank 0. In the grid kernel, it is the last block to reach the
+//! barrier, and there is no leader if the candidates do not fit in one block.
 //!
 //! ```text
 //! each block:  finds its segment and its rank in the group
 //!              estimates a bound from a sample of the keys
 //!              collects its keys that pass the bound (its candidates) in a list
-//!              sends the list to the leader, with a header that gives its length
+//!              sends the list and its length to the leader
 //! the leader:  selects, sorts and writes the best candidates, using one histogram
 //! ```
 //!

@@ -7,8 +7,9 @@ use crate::primitives::ordered_key::Key;
 use crate::primitives::segment::Segment;
 use cluster_topk_abi::params::KernelParams;
 
-/// Identifies a block within the group of blocks that work on one segment. The block of rank 0 is the
-/// *leader*.
+/// Identifies a block within the group of blocks that work on one segment. In the cluster kernel, the block
+/// of rank 0 is the *leader*. In the grid kernel, the rank and the size are those of the launch, which the
+/// [roll call](crate::group::RollCall) later replaces.
 #[derive(Clone, Copy)]
 pub(super) struct GatherMember {
     pub(super) segment_index: u32,
@@ -34,6 +35,7 @@ impl GatherMember {
     /// Identifies this block in a launch whose groups each consist of `size` consecutive blocks.
     #[inline(always)]
     pub(super) fn for_grid(size: u32) -> Self {
+        // `size` is never 0, but the compiler would otherwise check the divisions for it.
         let size = size.max(1);
         Self {
             segment_index: thread::block_index() / size,
@@ -63,8 +65,8 @@ impl GatherMember {
     }
 }
 
-/// Evaluates to [`GatherMember::segment`], but returns from the enclosing function if the block has no
-/// segment, or if the segment selects no items. `K` and `THREADS` must be in scope.
+/// Evaluates to [`GatherMember::segment`], but returns from the enclosing function if the block's segment
+/// index is past the last segment, or if the segment selects no items. `K` and `THREADS` must be in scope.
 ///
 /// This is a macro rather than a function that returns an `Option<Segment>`. A segment points to `params`,
 /// and `None` would be represented by a null pointer in that field. Choosing between the two pointers makes

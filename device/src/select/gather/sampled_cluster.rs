@@ -17,8 +17,8 @@ use crate::stages::bound::sample::estimate_bound;
 use cluster_topk_abi::params::KernelParams;
 use cluster_topk_abi::policy::SampledClusterPolicy;
 
-/// If a segment has at most this many times `THREADS` keys, the leader selects from it alone. For longer
-/// segments the whole cluster is faster.
+/// If a segment has at most this many times `THREADS` keys, and they fit in the leader's lists, the leader
+/// selects from it alone. For longer segments the whole cluster is faster.
 const SINGLE_BLOCK_MAX_KEYS_PER_THREAD: u32 = 4;
 /// The number of bytes that each block prefetches into the L2 cache while it takes the sample. It is roughly
 /// what the device memory can deliver in that time.
@@ -44,7 +44,8 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &KernelParams) {
         segment_or_return!(member, params, /* fills_padding */ true)
     };
     let lists = GatherLists::new(&params.launch, member);
-    // A short segment must also fit in the leader's lists. `combined_buffer().1` is their total capacity.
+    // The whole cluster works on the segment, unless it is short and fits in the leader's lists.
+    // `combined_buffer().1` is their total capacity.
     if segment.len() > lists.combined_buffer().1.min(const { SINGLE_BLOCK_MAX_KEYS_PER_THREAD * THREADS }) {
         gather::<K, THREADS>(&segment, member, lists, /* is_retry */ false);
         // Recompute the segment, because keeping it would occupy registers that the previous steps need.
@@ -65,14 +66,15 @@ pub unsafe fn run<K: Key, const THREADS: u32>(params: &KernelParams) {
     let segment = Segment::<K>::new(params, opaque(member.segment_index).into());
     let candidates = lists_are_complete(&segment, member, lists)
         .then(|| lists.thread_candidates::<THREADS>(member.group_size));
-    // The lists are *complete* if none has overflowed and they hold at least k candidates in total. They then
-    // include the k best items, because the filter never drops an item that is better than one that it keeps.
-    // If the lists are incomplete even after the retry, the leader selects from all keys.
+    // The lists are *complete* if none has overflowed and they hold at least k candidates in total. Complete
+    // lists include the k best items, because the filter never drops an item that is better than one that it
+    // keeps. If the lists are incomplete even after the retry, the leader selects from all keys.
     // SAFETY: all threads of the leader are here, and a barrier has followed the last write to the lists.
     unsafe { select_and_write::<K, THREADS>(&segment, candidates) };
 }
 
-/// Returns whether no list has overflowed, and the lists together hold at least k candidates.
+/// Returns whether no list has overflowed, and the lists together hold at least k candidates. This block must
+/// have the headers of all lists, from [`gather`] or [`copy_all`].
 #[inline(always)]
 fn lists_are_complete<K: Key>(
     segment: &Segment<'_, K>,

@@ -1,7 +1,7 @@
 //! The step of the grid kernel that writes the k-th key and the number of keys that are better than it.
 //!
 //! The k-th key is the worst key of the selected items. Each block finds the worst of its own selected items,
-//! and the last block to reach the barrier combines the results.
+//! and publishes it. The blocks then wait at a barrier, and the last one to arrive combines the results.
 
 use super::GridWorker;
 use super::steps::GatheredCandidates;
@@ -41,7 +41,8 @@ impl<W: OrderedKey> WorstKey<W> {
         }
     }
 
-    /// Combines the values of all threads of the block, and returns the result in every thread.
+    /// Combines the values of all threads of the block, and returns the result in every thread. All threads
+    /// of the block must call this together.
     #[inline(always)]
     fn reduce_over_block<const THREADS: u32>(self, team: &OutputTeam<THREADS, false>) -> Self {
         let ordered = team.max(self.ordered);
@@ -61,7 +62,7 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
 {
     /// Writes the segment's k-th key, and the number of keys that are better than it, if the call has outputs
     /// for them. The selected items consist of the candidates that pass `cutoff`, and the items that a
-    /// [partition](super::partition) has already written.
+    /// [partition](super::partition) has already written, which are not among the candidates.
     ///
     /// # Safety
     ///
@@ -91,6 +92,8 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
                 thread_worst.add(ordered, index);
             }
         });
+        // `candidates` is the offset of the candidate buffer. It is smallest for ordered keys of 4 bytes, and
+        // does not depend on the two capacities, which are given as 0.
         const {
             assert!(
                 OutputTeam::<THREADS, false>::SCRATCH_BYTES

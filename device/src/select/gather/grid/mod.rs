@@ -8,7 +8,8 @@
 //! 3. *Gather.* If the candidates of all blocks fit in one block's buffer, the last block to reach the
 //!    barrier takes them all and continues alone. Otherwise each block continues with its own candidates.
 //! 4. *Select.* A block that continues alone tries to select, sort and write the items with a single
-//!    histogram. If that succeeds, the remaining steps are skipped.
+//!    histogram. If that succeeds, the remaining steps are skipped. The kernel with options does not try
+//!    this, nor does a block whose shared memory has no space for k selected items.
 //! 5. *Refine.* Histograms of the candidates find the k-th item.
 //! 6. *Scatter.* The blocks write the selected items to the output row. If this kernel has to sort the
 //!    output, one block gathers, sorts and writes them instead.
@@ -18,9 +19,9 @@
 //! candidates (see the module `partition`). A partition is also the fallback if fewer than k keys pass the
 //! bound, or if a block has more candidates than its buffer can hold.
 //!
-//! Blocks can wait for each other only if they run at the same time. The *group* that works on a segment
-//! therefore consists of the blocks that answer a [`RollCall`] in time, and may be smaller than the launch
-//! planned. A short segment is handled by one block alone.
+//! Blocks can wait for each other only if they run at the same time. Each block therefore first registers
+//! itself in a [`RollCall`]. The *group* that works on a segment consists of the blocks that do so before a
+//! timeout, and may be smaller than the launch planned. A short segment is handled by one block alone.
 //!
 //! A second kernel, compiled with `HAS_OPTIONS`, can also compare magnitudes and write the k-th key. It is
 //! separate because much of a call's time goes into fetching instructions that run only once. In a combined
@@ -149,11 +150,11 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool
     /// layout has space.
     #[inline(always)]
     fn memory_layout(&self) -> (GridMemory, u32) {
-        let (candidate_capacity, list_capacity) =
+        let (candidate_capacity, max_selected) =
             (opaque(self.params.launch.candidate_capacity), opaque(self.params.launch.list_capacity));
         (
-            GridMemory::new(Self::POLICY, <K::Ordered as Scalar>::BYTES, candidate_capacity, list_capacity),
-            list_capacity,
+            GridMemory::new(Self::POLICY, <K::Ordered as Scalar>::BYTES, candidate_capacity, max_selected),
+            max_selected,
         )
     }
 
@@ -213,14 +214,14 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool
             Some(gathered) => gathered,
             None => self.partition(segment, k),
         };
-        let (memory, list_capacity) = self.memory_layout();
+        let (memory, max_selected) = self.memory_layout();
         // A block that continues alone first tries to select with a single histogram. The kernel with options
         // cannot use this shortcut, for two reasons. The shortcut rebuilds each key from its ordered key,
         // which has lost the sign if magnitudes are compared. It also does not report which item is the k-th.
-        if !HAS_OPTIONS && gathered.group.size() == 1 && k <= list_capacity {
-            // SAFETY: the launch provides this memory, laid out for `list_capacity` items.
+        if !HAS_OPTIONS && gathered.group.size() == 1 && k <= max_selected {
+            // SAFETY: the launch provides this memory, laid out for `max_selected` items.
             let select =
-                unsafe { BucketSelect::<_, THREADS, BUCKETS>::carve(memory.select_memory(), list_capacity) };
+                unsafe { BucketSelect::<_, THREADS, BUCKETS>::carve(memory.select_memory(), max_selected) };
             // SAFETY: the branch is uniform across the block, and each thread reads only the candidates that
             // it has written itself.
             let outcome = unsafe { select.write_best(segment, key_order, &gathered.candidates) };
@@ -228,8 +229,10 @@ impl<'p, K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool
             let BucketSelectOutcome::Declined { min_key, max_key } = outcome else { return };
             gathered.search = KthSearch { min_key, max_key, may_have_better: false, ..gathered.search };
         }
+        // The cutoff is a threshold on key and index, which exactly the selected candidates pass.
         let cutoff = refine(&mut gathered.group, &gathered.candidates, preference, gathered.search);
-        // Both fields are addresses of outputs, and are 0 if the call does not have that output.
+        // Both fields are addresses of outputs, and are 0 if the call does not have that output. Unlike in C,
+        // `|` binds more tightly than `!=`.
         if HAS_OPTIONS && params.options.kth_keys | params.options.better_counts != 0 {
             self.write_kth(segment, &mut gathered, cutoff, preference);
         }

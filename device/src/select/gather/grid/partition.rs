@@ -6,7 +6,7 @@
 //!    band. This step repeats until every block has room for its keys in the band, so a wrong guess only
 //!    costs another read.
 //! 3. *Partition* the keys. Keys that are better than the band go straight to the output row, and keys inside
-//!    the band become the candidates.
+//!    the band become the candidates. For small k, the better keys become candidates too.
 
 use super::GridWorker;
 use super::steps::GatheredCandidates;
@@ -26,9 +26,9 @@ use cluster_topk_abi::hash_u32;
 
 /// The number of keys that each thread loads at a time.
 const KEYS_PER_TILE: usize = 8;
-/// The maximum number of counting passes. A pass either tries a range that was guessed from the sample, or
-/// determines at least ten more bits of the k-th item's key or index. The maximum is therefore reached only
-/// if the keys change while the kernel runs.
+/// The maximum number of counting passes. A pass either tries a range that was guessed from the sample, or,
+/// with 2,048 buckets, determines at least ten more bits of the k-th item's key or index. The maximum is
+/// therefore reached only if the keys change while the kernel runs.
 const MAX_COUNT_PASSES: u32 = 16;
 /// The word of the block's `broadcast_words`, a small array in shared memory, that counts its candidates.
 const CANDIDATE_COUNT_WORD: u32 = 2;
@@ -67,9 +67,9 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
     /// Partitions the segment around its `k`-th item, and returns this block's candidates, which fit in its
     /// buffer.
     ///
-    /// The items that are better than the final band are written directly to the output row. The exception is
-    /// a `k` for which one block's shared memory can hold all selected items, which is always the case if
-    /// this kernel sorts them. The better items then become candidates too.
+    /// The items that are better than the final band are written directly to the output row, if the call has
+    /// one. But if one block's shared memory has space for `k` selected items, the better items become
+    /// candidates instead. That is always the case if this kernel sorts the output.
     ///
     /// # Safety
     ///
@@ -101,9 +101,9 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
                 break (bucket, first_offset);
             }
             if band.tied_key.is_none() {
-                // If an overfull bucket contains the minimum or the maximum of the guess, the bucket usually
-                // consists of ties of that sampled key, such as the zeros after a ReLU. Trying that single
-                // key next saves the passes that would narrow the bucket down to it.
+                // If the first pass finds an overfull bucket that contains the minimum or the maximum of the
+                // guess, the bucket usually consists of ties of that sampled key, such as the zeros after a
+                // ReLU. Trying that single key next saves the passes that would narrow the bucket down to it.
                 let mut next_keys = band.values;
                 if pass_count == 1 && next_keys.min <= guess.max && guess.max <= next_keys.max {
                     (next_keys.min, next_keys.max) = (guess.max, guess.max);
@@ -132,8 +132,8 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
 
     /// Returns a range of ordered keys that probably contains the `k`-th key.
     ///
-    /// The leader (block 0) samples one key per thread. The other blocks use the leader's result, so that all
-    /// blocks take the same branches even if the keys change while the kernel runs.
+    /// Block 0 samples one key per thread. The other blocks use its result, so that all blocks take the same
+    /// branches even if the keys change while the kernel runs.
     ///
     /// # Safety
     ///
@@ -158,9 +158,10 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
             // The margin is four standard deviations of the k-th key's rank in the sample. The standard
             // deviation is largest for the median, where it is `√THREADS / 2`.
             let margin = const { 2 * THREADS.isqrt() };
-            // The two iterations find the sampled keys of rank `expected_rank - margin` and
-            // `expected_rank + margin`. Each shifts its result into `guess`, so that the first becomes
-            // `guess.min` and the second `guess.max`.
+            // The two iterations find thresholds for the sampled keys of rank `expected_rank - margin` and
+            // `expected_rank + margin`. `slack` lets a few more keys pass a threshold, which can save passes.
+            // Each shifts its result into `guess`, so that the first becomes `guess.min` and the second
+            // `guess.max`.
             for rank in strided(expected_rank, expected_rank + 2 * margin + 1, 2 * margin) {
                 let rank = rank.saturating_sub(margin).clamp(1, THREADS);
                 let search = KthSearch {
@@ -193,7 +194,8 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
     /// Calls `visit(first_index, keys, values)` for each *tile* of [`KEYS_PER_TILE`] of this thread's keys.
     /// The keys of a tile are [`WARP_SIZE`] apart in the segment, starting at `first_index`. Past the end of
     /// the segment, the tile is padded with the worst possible key. `values` holds what is compared with
-    /// [`KeyBand::values`]: the ordered keys, or preferences if the band is a range of ties.
+    /// [`KeyBand::values`]: normally the ordered keys. If the band is a range of ties, a tie has its
+    /// preference plus 1 instead, a better key has 0, and a worse key has the largest value.
     ///
     /// Adjacent lanes load adjacent keys, rather than adjacent vectors, so that their writes to the output
     /// row are adjacent too.
@@ -211,10 +213,10 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
         let (key_order, preference) =
             (KeyOrder::from_params(self.params), TiePreference::from_flags(segment.flags(), segment.len()));
         // Each warp loads a range of `WARP_SIZE × KEYS_PER_TILE` adjacent keys at a time, and consecutive
-        // ranges go to different blocks. `first_tile` is the number of this warp's first range.
-        let first_tile = thread::warp_index() * self.grid.size() + self.grid.rank();
+        // ranges go to different blocks. `first_range` is the number of this warp's first range.
+        let first_range = thread::warp_index() * self.grid.size() + self.grid.rank();
         let step = self.grid.size() * const { THREADS * KEYS_PER_TILE as u32 };
-        for start in strided(first_tile * const { WARP_SIZE * KEYS_PER_TILE as u32 }, segment.len(), step) {
+        for start in strided(first_range * const { WARP_SIZE * KEYS_PER_TILE as u32 }, segment.len(), step) {
             // View the keys from `start` onwards as a segment of their own.
             let mut remainder = *segment;
             (remainder.range.first, remainder.range.len) =
@@ -244,8 +246,8 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
     }
 
     /// Counts all keys in a histogram over `band`, and replaces `band` by the bucket that holds the `k`-th
-    /// item. The first bucket counts the items that are better than the band, and the last bucket counts the
-    /// items that are worse.
+    /// item. The first bucket counts all keys that are better than the band, and the last bucket all that are
+    /// worse, so the new band can lie outside the old one.
     ///
     /// Returns the `k`-th item's bucket in the whole group's histogram, the number of this block's keys
     /// before that bucket, and the number of this block's keys in it.
@@ -292,6 +294,7 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
             (block_count_before(bucket.index), block_count_before(bucket.index + 1));
 
         let (first_key, last_key) = band.tied_key.map_or((min, max), |key| (key, key));
+        // With a shift of 0, `from_shifted` only converts the number to an ordered key.
         let one = K::Ordered::from_shifted(1, 0);
         // If the keys change while the kernel runs, the k-th item can appear to be past the worst possible
         // key. Even then, the band's minimum must not exceed its maximum.
@@ -309,7 +312,8 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
     }
 
     /// Returns whether `condition` is true in any block of the group. All threads of a block must pass the
-    /// same `condition`.
+    /// same `condition`. A group of several blocks takes one barrier, and counts the blocks in
+    /// [`GridCounter::Overflows`].
     ///
     /// # Safety
     ///
@@ -328,7 +332,7 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
 
     /// Stores this block's items that are in `band` as its candidates, and returns them. If
     /// `better_are_candidates` is set, the items that are better than the band become candidates too.
-    /// Otherwise they are written to the output row, starting at `first_offset`.
+    /// Otherwise they are written to the output row, if the call has one, starting at `first_offset`.
     ///
     /// # Safety
     ///
@@ -376,6 +380,7 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
             }
             while kept_mask != 0 {
                 let index = first_index + kept_mask.trailing_zeros() * WARP_SIZE;
+                // The padding past the end of the segment gets the slot `capacity`, and so is not stored.
                 let slot = if index < segment.len() {
                     counters.fetch_add(CANDIDATE_COUNT_WORD, 1)
                 } else {

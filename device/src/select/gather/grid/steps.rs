@@ -98,9 +98,9 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
         unsafe { GlobalRecords::from_workspace_half(buffers, capacity, group.buffer_parity()) }
     }
 
-    /// Gathers the candidates of all blocks, of which this block has found `block_candidate_count`. If they
-    /// all fit in one buffer, the last block to reach the barrier takes them. Otherwise each block keeps its
-    /// own.
+    /// Gathers the candidates of all blocks, of which this block has found `block_candidate_count`. The
+    /// blocks publish their candidates and wait at a barrier. If the candidates all fit in one block's
+    /// buffer, the last block to arrive takes them. Otherwise each block keeps its own.
     ///
     /// Returns `Break` if another block has taken all candidates, so that this block is finished. Returns
     /// `Continue(None)` if the bound has failed: there are fewer than `k` candidates, or some block's buffer
@@ -158,6 +158,8 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
         let full_search = KthSearch::over_full_range::<K>(k);
         ControlFlow::Continue(if k <= total && overflows == 0 {
             let (min_key, bound) = (K::Ordered::truncate(limits.0), K::Ordered::truncate(limits.1));
+            // Keys that were not sampled may be better than `min_key`. If the sample gave no bound, `bound`
+            // is the largest value of its type, which a narrow key cannot reach.
             let search = KthSearch {
                 min_key,
                 max_key: bound.min(full_search.max_key),
@@ -197,11 +199,11 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
                 key_order.key(ordered).filter(|_| !signs.drops_signs)
             });
         };
-        let ((memory, list_capacity), capacity) =
+        let ((memory, max_selected), capacity) =
             (self.memory_layout(), self.params.launch.candidate_capacity);
-        let sort_capacity = if segment.flags().contains(Flags::SORTED) { list_capacity } else { 0 };
+        let sort_capacity = if segment.flags().contains(Flags::SORTED) { max_selected } else { 0 };
         let buffer = self.exchange_buffer(&group);
-        // SAFETY: the launch provides the memory for sorting up to `list_capacity` items.
+        // SAFETY: the launch provides the memory for sorting up to `max_selected` items.
         let sort = unsafe {
             SortBuffer::<K::Ordered, THREADS, SORT_ITEMS_PER_THREAD>::carve(
                 memory.list_or_sort,
@@ -243,6 +245,7 @@ impl<K: Key, const THREADS: u32, const BUCKETS: u32, const HAS_OPTIONS: bool>
         }
         block::sync();
         let (index_at, ordered_at) = (|slot| sort.items.index(slot), |slot, _| sort.items.ordered(slot));
+        // The second argument is the segment's last index, to which the sort clamps the items' indices.
         sort.sort(count, segment.len().wrapping_sub(1), index_at, ordered_at, BitonicFallback, write);
     }
 }
