@@ -3,8 +3,10 @@
 //! candle allocates and frees tensors in stream order, on the stream of their device. The engine normally
 //! runs on the same stream, so no synchronization is needed. The exception is a device created by
 //! `Device::new_cuda`, which uses the per-thread default stream. An engine rejects that stream because it
-//! differs between threads. For such a device, the engine has its own stream, and the two streams are
-//! synchronized before and after each call.
+//! differs between threads. For such a device, the engine has its own stream, which waits for candle's stream
+//! before each call. After the call, candle's stream waits for the engine's. These waits happen on the GPU.
+//!
+//! `.w()` is candle's method that converts a cudarc error to a candle error.
 #![allow(unsafe_code, reason = "passes the raw addresses of candle's buffers to an engine on another stream")]
 
 use crate::rows::TensorCall;
@@ -35,8 +37,9 @@ impl EngineCache {
         let stream = device.cuda_stream();
         let gpu = match Gpu::on(stream.clone()) {
             Err(cluster_topk::Error::PerThreadStream { .. }) => {
-                // Create the stream from a separate `CudaContext` object. If candle's own object had a second
-                // stream, cudarc would start to record events for every operation of candle.
+                // Create the stream from a second `CudaContext` object for the same CUDA context. If candle's
+                // own object had a second stream, cudarc would start to record events for every operation of
+                // candle.
                 let context = CudaContext::new(stream.context().ordinal()).w()?;
                 Gpu::on(context.new_stream().w()?)
             }
@@ -160,7 +163,8 @@ pub(crate) fn sample<K: Logit + DeviceRepr>(
             )
         };
         // SAFETY: the view covers a new buffer that nothing else can access yet, and that is freed in the
-        // order of candle's stream. An `i32` has the same layout as a `u32`.
+        // order of candle's stream. An `i32` has the same layout as a `u32`, so the −1 of a row without a
+        // token reads as `u32::MAX`.
         let tokens = unsafe { DeviceViewMut::<i32>::from_raw(tokens_address, rows) };
         let mask = batch.mask.zip(mask_words.as_ref()).map(|(mask, mask_words)| mask.mask_in(mask_words));
         let sampling = batch.build_sampling(
@@ -171,6 +175,7 @@ pub(crate) fn sample<K: Logit + DeviceRepr>(
             mask,
             tokens,
         );
+        // The workspace has at least one byte, because the driver rejects empty allocations.
         // SAFETY: kernels never read a part of the workspace that the call has not written first.
         let mut workspace =
             unsafe { engine_stream.alloc::<u8>(sampling.workspace_bytes(&env)?.max(1)) }.w()?;

@@ -27,7 +27,7 @@ pub enum Error {
         /// The strides of the tensor, in elements.
         strides: Vec<usize>,
     },
-    /// The data type of the tensor is not supported.
+    /// The data type of the tensor is not supported. Sampling supports only `f32`, `f16` and `bf16`.
     #[error("elements of type {dtype:?} cannot be selected from: write `.to_dtype(DType::F32)?`")]
     DType {
         /// The data type of the tensor.
@@ -52,7 +52,7 @@ pub enum Error {
     /// `cluster-topk` returned an error.
     #[error(transparent)]
     TopK(#[from] cluster_topk::Error),
-    /// candle failed to allocate the outputs or to access the GPU.
+    /// candle returned an error, for example because it could not allocate the outputs or access the GPU.
     #[error(transparent)]
     Candle(#[from] candle_core::Error),
 }

@@ -88,8 +88,8 @@ impl TopK {
     ///
     /// ```
     /// use cluster_topk_candle::{TopK, cluster_topk::prelude::*};
-    /// let sampler = TopK::new().require((NotGuaranteed, Unspecified, Sorted)); // as `torch.topk` does
-    /// # let _ = sampler;
+    /// let top = TopK::new().require((NotGuaranteed, Unspecified, Sorted)); // as `torch.topk` does
+    /// # let _ = top;
     /// ```
     #[must_use]
     pub fn require<R: Requirements>(self, requirement: R) -> Self {
@@ -180,7 +180,8 @@ impl TopK {
 }
 
 /// Matches on the data type of `$storage`, and evaluates `$work` with `$keys` bound to its elements. `$types`
-/// is the storage's enum, which has one variant per data type.
+/// is the storage's enum, which has one variant per data type. For an unsupported type, the result is an
+/// error that names the `dtype` of `$call`.
 macro_rules! dispatch_dtype {
     ($call:expr, $storage:expr, $types:ident, $keys:ident => $work:expr) => {
         match $storage {

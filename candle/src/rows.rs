@@ -77,7 +77,8 @@ impl TensorCall {
 }
 
 impl TensorRowLayout {
-    /// Returns the layout of the rows along the last dimension, or `None` if they are not evenly spaced.
+    /// Returns the layout of the rows along the last dimension, or `None` if they are not evenly spaced or if
+    /// the last dimension is broadcast.
     fn from_strides(dims: &[usize], strides: &[usize]) -> Option<Self> {
         let (&length, outer_dims) = dims.split_last()?;
         let (&stride, outer_strides) = strides.split_last()?;
@@ -89,7 +90,8 @@ impl TensorRowLayout {
             // A row of one element never uses its stride, which may be 0.
             rows.stride = 1;
         }
-        // The stride of any other dimension of size 1 is not used either, so skip those dimensions.
+        // Visit the outer dimensions from the innermost outwards. Skip those of size 1, whose strides are
+        // never used.
         for (&dim, &dim_stride) in outer_dims.iter().zip(outer_strides).rev().filter(|(dim, _)| **dim != 1) {
             // The innermost of these dimensions sets the pitch. Each further one must step over exactly the
             // rows that have been counted so far.

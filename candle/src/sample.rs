@@ -14,7 +14,7 @@ use cluster_topk::{Direction, Logit, Mask, MaskBits};
 /// See [`cluster_topk::sampling`] for how the parameters are applied.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Sampler {
-    /// The number of top-k candidates. A value of 0, or one greater than the row length, disables top-k.
+    /// The number of tokens that top-k keeps. Top-k is disabled if `k` is 0 or exceeds the row length.
     pub k: usize,
     /// The temperature that the logits are divided by. A temperature of 0 selects greedy decoding.
     pub temperature: f32,
@@ -32,7 +32,7 @@ pub struct Sampler {
     /// independent random stream. See [`Draw`].
     pub seed: u64,
     /// The position of the token in its sequence. The random numbers depend only on the position and the
-    /// seed.
+    /// [`seed`](Self::seed), not on earlier calls.
     pub position: u64,
 }
 
@@ -105,10 +105,9 @@ pub(crate) struct SamplerBatch<'m> {
     pub(crate) call: TensorCall,
     /// The shape of the output tensor, which is that of the logits without the last dimension.
     pub(crate) output_shape: Shape,
-    /// The largest number of top-k candidates of any sampler.
+    /// The largest `k` of any sampler. A sampler that disables top-k counts as having the row length.
     max_k: usize,
-    /// Each sampler's number of top-k candidates, clamped to at least 1. It is the row length if top-k is
-    /// disabled.
+    /// Each sampler's `k`, clamped to at least 1. It is the row length if top-k is disabled.
     pub(crate) ks: Vec<u64>,
     pub(crate) seeds_and_positions: [Vec<u64>; 2],
     /// The temperatures, the min-p thresholds and the top-p thresholds.
@@ -135,9 +134,9 @@ impl<'m> SamplerBatch<'m> {
             return Err(Error::Samplers { samplers: samplers.len(), rows });
         }
         let length = logits.dim(D::Minus1)?;
-        let candidate_count = |sampler: &Sampler| if sampler.k == 0 { length } else { sampler.k.min(length) };
-        let max_k = samplers.iter().map(candidate_count).max().unwrap_or(0);
-        let ks = samplers.iter().map(|sampler| candidate_count(sampler).max(1) as u64).collect();
+        let effective_k = |sampler: &Sampler| if sampler.k == 0 { length } else { sampler.k.min(length) };
+        let max_k = samplers.iter().map(effective_k).max().unwrap_or(0);
+        let ks = samplers.iter().map(|sampler| effective_k(sampler).max(1) as u64).collect();
         let seeds_and_positions = [
             collect_field(samplers, |sampler| sampler.seed),
             collect_field(samplers, |sampler| sampler.position),
@@ -189,6 +188,7 @@ impl<'m> SamplerBatch<'m> {
         let [seed, position] = seeds_and_positions.map(|values| self.to_parameter(values));
         let [temperature, min_p, top_p] = float_parameters.map(|values| self.to_parameter(values));
         let k = if self.has_single_sampler() {
+            // `lower` gives both branches the same type.
             self.max_k.lower()
         } else {
             DeferredSequence::new(ks).bounds(1..=self.max_k.max(1)).lower()

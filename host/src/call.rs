@@ -39,7 +39,8 @@ pub(crate) struct Call<'i, 'o, K: Key, M: Memory> {
     pub(crate) kth_out: KthOut<'o, K, M>,
     pub(crate) eligibility: EligibilityOptions<'i, M>,
     pub(crate) index_map: IndexMap<'i, M>,
-    /// The row stride of the outputs, in elements. `None` means the upper bound of `k`.
+    /// The row stride of the outputs, in elements. `None` means `k` if it is an immediate, and otherwise its
+    /// upper bound.
     pub(crate) output_pitch: Option<usize>,
     /// The row stride of `keys_out`, in elements. `None` means that it equals `output_pitch`.
     pub(crate) keys_pitch: Option<usize>,
@@ -85,7 +86,7 @@ impl<'i, K: Key, M: Memory> Call<'i, '_, K, M> {
         self.keys_out.is_some() || !matches!(self.payload, PayloadOut::None)
     }
 
-    /// Returns `contract` without its output order if the call writes no items.
+    /// Returns `contract`, but with the order `Unsorted` if the call writes no items.
     ///
     /// The determinism and the tie-break are kept even then, because they can decide whether a k-th key is
     /// −0.0 or +0.0.
@@ -158,7 +159,7 @@ impl<'i, 'o, K: Key> Call<'i, 'o, K, HostMemory> {
 pub(crate) enum PayloadOut<'i, 'o, M: Memory> {
     /// The call writes neither indices nor values.
     None,
-    /// The index of each item within its segment.
+    /// The index of each item within its segment, translated by [`Call::index_map`].
     Index(IndexOut<'o, M>),
     /// The value that belongs to each item. Both buffers are viewed as bytes, and one value has `width`
     /// bytes.
@@ -213,7 +214,8 @@ impl<M: Memory> EligibilityOptions<'_, M> {
         Self { nan_order, ..Self::ALL_KEYS }
     }
 
-    /// Returns the map from keys to their absolute values, or `None` if the keys are compared unchanged.
+    /// Returns the map from keys to their absolute values, or `None` if the call does not select by magnitude
+    /// or the keys are unsigned.
     pub(crate) fn magnitude_transform(&self, key_type: KeyType) -> Option<Magnitude> {
         (self.by_magnitude && key_type.kind() != KeyKind::Unsigned).then(|| Magnitude::of(key_type))
     }
@@ -271,8 +273,8 @@ pub(crate) struct PageMapping<'i, M: Memory> {
 #[derive(Clone, Copy)]
 pub(crate) enum SegmentLayout<'a, M: Memory> {
     /// `count` rows that start `pitch` elements apart. `size` gives their lengths, as `size_rule` describes,
-    /// and its upper bound is the default pitch. With `starts`, key `j` of row `i` is element
-    /// `i * pitch + (starts[i] + j) * call.element_stride`.
+    /// and the default pitch is its value if it is an immediate, and otherwise its upper bound. With
+    /// `starts`, key `j` of row `i` is element `i * pitch + (starts[i] + j) * call.element_stride`.
     Rows {
         count: i128,
         size: LoweredArg<'a, M>,
@@ -354,7 +356,7 @@ pub(crate) struct SizeRule {
     /// The number of adjacent rows that share one size. The size applies to the last of these rows, and each
     /// earlier row is one key shorter than the next.
     pub(crate) next_n: usize,
-    /// For rows with starts, the largest allowed sum of a row's start and its length, in keys. `None` means
+    /// For rows with `starts`, the largest allowed sum of a row's start and its length, in keys. `None` means
     /// the number of keys that fit in the pitch.
     pub(crate) span: Option<usize>,
 }

@@ -10,8 +10,8 @@ use crate::key::Key;
 use crate::plan::{EnginePlan, Plan};
 use cluster_topk_abi::plan::KernelName;
 
-/// The selections and kernels of a validated job, for planning it and loading its kernels. The selections'
-/// outputs are placeholders, so they must not be run.
+/// The selections and kernels of a validated job, for planning it and loading its kernels. The selections
+/// must not be run, because their outputs are placeholders.
 pub(crate) struct JobPlan<'i, K: Key> {
     pub(crate) spec: EnvSpec,
     /// The selection that the job's public [`Plan`] describes.
@@ -26,8 +26,8 @@ pub(crate) struct JobPlan<'i, K: Key> {
 }
 
 impl<K: Key> JobPlan<'_, K> {
-    /// Returns the plan of the first selection, extended with the job's other kernels, its widest cluster and
-    /// its total workspace.
+    /// Returns the plan of the first selection, extended with the job's auxiliary and log-softmax kernels,
+    /// its widest cluster and its total workspace. The kernels of the later selections are not listed.
     pub(crate) fn into_plan(self, gpu: &Gpu) -> Result<Plan, Error> {
         let mut plan = Engine::plan(gpu, &self.first_selection, &self.spec)?;
         if let EnginePlan::Gpu(gpu_plan) = &mut plan.engine {
@@ -47,7 +47,8 @@ impl<K: Key> JobPlan<'_, K> {
         Ok(plan)
     }
 
-    /// Loads the job's kernels, including those that a selection falls back to with a smaller workspace.
+    /// Loads the job's kernels, including those that a selection falls back to if it gets slightly less
+    /// workspace than it needs.
     pub(crate) fn prepare(self, gpu: &Gpu) -> Result<(), Error> {
         for call in [&self.first_selection].into_iter().chain(&self.later_selections) {
             gpu.prepare_with_fallback(call, &self.spec)?;

@@ -187,8 +187,8 @@ pub fn min_keys_and_indices<'i, 'o, G: IntoSegments<'i>, I: Index>(
 /// # Ok::<(), cluster_topk::Error>(())
 /// ```
 ///
-/// If a segment has fewer than `k` keys, the result is its smallest key. Nothing is written for an empty
-/// segment. See [`kth_keys`](Request::kth_keys) for details.
+/// If a segment has fewer than `k` keys, the result is its smallest key. Nothing is written if `k` is 0 or
+/// the segment is empty. See [`kth_keys`](Request::kth_keys) for details.
 pub fn kth_largest<'i, 'o, G: IntoSegments<'i>>(
     segments: G,
     k: impl KArg<'i, G::Memory>,
@@ -209,8 +209,8 @@ pub fn kth_largest<'i, 'o, G: IntoSegments<'i>>(
 /// # Ok::<(), cluster_topk::Error>(())
 /// ```
 ///
-/// If a segment has fewer than `k` keys, the result is its largest key. Nothing is written for an empty
-/// segment. See [`kth_keys`](Request::kth_keys) for details.
+/// If a segment has fewer than `k` keys, the result is its largest key. Nothing is written if `k` is 0 or the
+/// segment is empty. See [`kth_keys`](Request::kth_keys) for details.
 pub fn kth_smallest<'i, 'o, G: IntoSegments<'i>>(
     segments: G,
     k: impl KArg<'i, G::Memory>,

@@ -18,9 +18,9 @@ pub use shard::{ShardError, ShardTerm};
 pub enum Error {
     /// A buffer has fewer elements than the request may read or write.
     ///
-    /// An output needs (segments − 1) × pitch + `k` elements, or segments × pitch with `fill_to_pitch`. With
-    /// `without_fill`, `k` is capped at the declared maximum segment length. For ragged segments without a
-    /// `max_length`, that maximum is the size of the whole key buffer.
+    /// An output of items needs (segments − 1) × pitch + `k` elements, or segments × pitch with
+    /// `fill_to_pitch`. With `without_fill`, `k` is capped at the declared maximum segment length. For ragged
+    /// segments without a `max_length`, that maximum is the size of the whole key buffer.
     #[error("{buffer} is too short: {required} elements are needed, {given} are there{}", buffer.fill_advice())]
     BufferTooShort {
         /// The buffer that is too short.
@@ -53,7 +53,8 @@ pub enum Error {
     /// A segment extends outside the keys that it may use.
     ///
     /// For [`Segments::windows`](crate::Segments::windows), it begins before the first key or ends after the
-    /// last. For a row with [`starts`](crate::Segments::starts), it does not fit within the pitch.
+    /// last. For a row with [`starts`](crate::Segments::starts), its start is negative or it does not end
+    /// within the pitch.
     #[error("row {segment} holds keys {begin} to {end}: both must be from 0 to {limit}")]
     WindowOutOfRange {
         /// The index of the segment.
@@ -65,7 +66,8 @@ pub enum Error {
         /// The number of keys in the buffer, or in one pitch.
         limit: u64,
     },
-    /// A value is outside its declared bounds, or outside the range that its type allows.
+    /// An integer is outside its declared bounds, or outside the range that the call or the output type
+    /// allows.
     #[error("{argument}{} is {value}: it must be from {lo} to {hi}", row_suffix(*.segment))]
     OutOfBounds {
         /// The invalid argument.
@@ -164,20 +166,20 @@ pub enum Error {
         /// The number of groups.
         groups: u32,
     },
-    /// A [`sampling`](crate::sampling) parameter or [`next_n`](crate::Segments::next_n) is outside its valid
-    /// range.
+    /// A [`sampling`](crate::sampling) parameter is outside its valid range, or
+    /// [`next_n`](crate::Segments::next_n) is above 1 although the lengths are not a deferred sequence.
     #[error("{argument}{} is {value}: it must {required}", row_suffix(*.segment))]
     BadParameter {
         /// The invalid parameter.
         argument: ArgumentName,
         /// The index of the row, if the parameter has one value per row.
         segment: Option<usize>,
-        /// A description of the valid range.
+        /// The requirement, as the words that follow "it must" in the message.
         required: &'static str,
         /// The value given, formatted as text.
         value: String,
     },
-    /// The input is not a batch of rows with one length that the host knows.
+    /// The input is not a batch of rows that all have the same length, which the host must know.
     ///
     /// Logits, keys to be sparsified, and the chunks of an accumulator must have this layout.
     #[error(
@@ -278,7 +280,8 @@ pub enum Error {
         /// The first invalid field, and its valid range.
         fault: PolicyError,
     },
-    /// A buffer belongs to a different device or context than the engine's stream.
+    /// A buffer belongs to a different device or context than the engine's stream. `Counters` from another
+    /// context are reported as the workspace.
     #[error("{buffer} belongs to another device or context than the engine's stream")]
     WrongDevice {
         /// The buffer in question.
@@ -337,7 +340,8 @@ pub enum Error {
         /// How to fix the build.
         remedy: &'static str,
     },
-    /// The stream is being captured, but the kernels have not been loaded. Call `prepare` before the capture.
+    /// The engine's stream is being captured, but the call's kernels have not been loaded. Call `prepare`
+    /// before the capture.
     #[error(
         "the stream is being captured and these kernels are not loaded yet: call `Request::prepare` before the capture begins"
     )]
@@ -389,7 +393,8 @@ pub enum Error {
     /// [`Request::fill_to_pitch`](crate::Request::fill_to_pitch) was combined with `without_fill`.
     #[error("`fill_to_pitch` has nothing to fill the rows with: leave `without_fill` out")]
     FillMissing,
-    /// The CPU engine could not allocate the scratch memory that the call may need. No output is written.
+    /// Host memory could not be allocated, usually the scratch memory that a call on the CPU engine may need.
+    /// No output is written.
     #[error(
         "the CPU engine cannot allocate {bytes} bytes of scratch memory: select fewer items or from shorter rows at a time"
     )]

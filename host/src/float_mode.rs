@@ -20,6 +20,7 @@ use core::mem::DropGuard;
 #[inline]
 pub fn in_default_float_mode<T>(work: impl FnOnce() -> T) -> T {
     let caller_mode = control_register::read();
+    // Write the register only if the mode differs from the default. The guard then restores the mode.
     let _restore =
         (caller_mode & !control_register::STATUS_FLAGS != control_register::DEFAULT_MODE).then(|| {
             control_register::write(control_register::DEFAULT_MODE);
@@ -60,6 +61,7 @@ mod control_register {
 mod control_register {
     use core::arch::asm;
 
+    /// Round to nearest, no flushing of subnormals, and all traps disabled.
     pub(super) const DEFAULT_MODE: u64 = 0;
     /// FPCR has no status bits, because exceptions are recorded in a separate register.
     pub(super) const STATUS_FLAGS: u64 = 0;

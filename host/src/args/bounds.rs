@@ -44,7 +44,8 @@ impl<const LO: i32, const HI: i32> Default for StaticBounds<LO, HI> {
     }
 }
 
-/// Bounds that are given at run time: `lo ≤ value ≤ hi`. The call checks that 0 ≤ `hi` ≤ 2^31 − 1.
+/// Bounds that are given at run time: `lo ≤ value ≤ hi`. The call checks that 0 ≤ `hi` ≤ 2^31 − 1, and that
+/// `lo` ≤ `hi`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RuntimeBounds(pub(super) RangeInclusive<i128>);
 

@@ -37,9 +37,9 @@ macro_rules! deferred {
 
             /// Declares the range of the values at run time.
             ///
-            /// The upper bound must be between 0 and 2^31 − 1. The lower bound may be negative, because
-            /// lengths may be negative. A negative `k` is an error if the host can read it, and is treated as
-            /// 0 in device memory.
+            /// The upper bound must be between 0 and 2^31 − 1, and not less than the lower bound. The lower
+            /// bound may be negative, because lengths may be negative. A negative `k` is an error if the host
+            /// can read it, and is treated as 0 in device memory.
             #[must_use]
             pub fn bounds<N: Integer>(self, bounds: RangeInclusive<N>) -> $name<'a, T, M, RuntimeBounds>
             where
@@ -64,6 +64,8 @@ macro_rules! deferred {
         deferred!(@impl $name, $source, RuntimeBounds, Integer,);
         deferred!(@impl $name, $source, StaticBounds<LO, HI>, Integer, const LO: i32, const HI: i32);
     };
+    // Implements the argument traits for one kind of `$bounds`. `$integer` is the trait that the element type
+    // must have, and `$generics` declares the const parameters of `$bounds`.
     (@impl $name:ident, $source:ident, $bounds:ty, $integer:ident, $($generics:tt)*) => {
         impl<'a, T: $integer, M: Memory, $($generics)*> Argument<'a, M> for $name<'a, T, M, $bounds> {
             const STATIC_MAX: i64 = bounds::static_max(T::MAX, <$bounds as Bounds>::STATIC_RANGE);

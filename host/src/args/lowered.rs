@@ -4,17 +4,18 @@
 use super::{Argument, KArg, LIMIT, OffsetArg, SizeArg, sealed};
 use crate::memory::{HostMemory, Memory};
 
-/// An integer argument whose form, integer type and bounds are run-time data instead of type parameters. The
-/// *form* says whether it is an immediate, one deferred value or a deferred sequence.
+/// An integer argument whose source, integer type and bounds are run-time data instead of type parameters.
+/// The source is an immediate, one deferred value or a deferred sequence.
 ///
 /// This type implements [`Argument`] itself, so that the tests and the Python package can compile a request
-/// once, instead of once for each form.
+/// once, instead of once for each type of argument.
 #[derive(Clone, Copy, Debug)]
 pub struct LoweredArg<'a, M: Memory> {
     pub(crate) source: ArgSource<'a, M>,
-    /// The declared lower bound.
+    /// The declared lower bound, or a default if none was declared.
     pub(crate) lo: i128,
-    /// The declared upper bound.
+    /// The declared upper bound, or a default if none was declared. For an immediate without bounds, the
+    /// default is a fixed limit, not the immediate's value.
     pub(crate) hi: i128,
 }
 

@@ -24,8 +24,9 @@
 //! `i16` need no bounds, because they cannot exceed the limit. Launches are planned for the upper bound, so
 //! tight bounds are faster.
 //!
-//! Default pitches are also taken from the upper bound. For this purpose, the upper bound of a constant or an
-//! immediate is its value.
+//! The default *pitch*, or row stride, of the keys is the upper bound of the lengths, and the default pitch
+//! of the outputs is the upper bound of `k`. For this purpose, the upper bound of a constant or an immediate
+//! is its value.
 //!
 //! | value | if the host can read it (always, on the CPU engine) | in device memory |
 //! | --- | --- | --- |
@@ -63,10 +64,11 @@ pub const LIMIT: i64 = i32::MAX as i64;
 
 /// The common supertrait of [`SizeArg`] and [`KArg`]. This trait is sealed.
 pub trait Argument<'a, M: Memory>: sealed::Sealed {
-    /// The largest value that the type allows, which compile-time checks use. It is at most [`LIMIT`].
+    /// The largest value that the argument's type allows, including any static bounds. Compile-time checks
+    /// use it. The value is at most [`LIMIT`].
     const STATIC_MAX: i64;
 
-    /// Converts the argument to the plain form that the engines use.
+    /// Converts the argument to the `LoweredArg` that the engines use.
     #[doc(hidden)]
     #[allow(private_interfaces, reason = "only this crate uses this method of a sealed trait")]
     fn lower(self) -> LoweredArg<'a, M>;
@@ -105,7 +107,7 @@ pub trait KArg<'a, M: Memory>: Argument<'a, M> {}
     note = "a deferred number lies where the keys do, here in `{M}`"
 )]
 pub trait OffsetArg<'a, M: Memory>: sealed::Sealed {
-    /// Converts the offset to the plain form that the engines use.
+    /// Converts the offset to the `LoweredArg` that the engines use.
     #[doc(hidden)]
     #[allow(private_interfaces, reason = "only this crate uses this method of a sealed trait")]
     fn lower_offset(self) -> LoweredArg<'a, M>;
@@ -120,6 +122,7 @@ pub trait OffsetArg<'a, M: Memory>: sealed::Sealed {
     note = "a row that is not wanted has size 0"
 )]
 pub trait SegmentCount: sealed::Sealed {
+    /// Returns the number of segments, which has not been validated and may be negative.
     #[doc(hidden)]
     fn count(self) -> i128;
 }

@@ -25,11 +25,11 @@ impl<K> From<Option<Fill<K>>> for FillMode<K> {
     }
 }
 
-/// The values that pad an output row. A field is zero if the call has no such output.
+/// The values that pad an output row. `value` and `index` are zero if the call has no such output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Fill<K> {
     pub(crate) key: K,
-    /// The bytes of a payload, followed by zeros.
+    /// The bytes of the value that pads an output of payloads, followed by zeros.
     pub(crate) value: [u8; 16],
     pub(crate) index: i64,
 }
@@ -40,6 +40,7 @@ impl<K: Copy> Fill<K> {
         Self { key, value: [0; 16], index: 0 }
     }
 
+    /// Returns this fill with `key` in place of its key, which may be of another type.
     pub(crate) fn with_key<T>(self, key: T) -> Fill<T> {
         Fill { key, value: self.value, index: self.index }
     }
@@ -55,14 +56,14 @@ impl<K: Key, M: Memory> Call<'_, '_, K, M> {
         match self.fill_mode {
             FillMode::None => None,
             FillMode::With(fill) => Some(fill),
-            FillMode::Default if !self.fills_to_pitch && self.has_full_rows() => None,
+            FillMode::Default if !self.fills_to_pitch && self.always_selects_k_items() => None,
             FillMode::Default => Some(self.default_fill()),
         }
     }
 
     /// Returns whether the arguments alone guarantee that every segment yields `k` items.
     #[inline]
-    fn has_full_rows(&self) -> bool {
+    fn always_selects_k_items(&self) -> bool {
         let (SegmentLayout::Axis { length, .. }
         | SegmentLayout::Rows { size: LoweredArg { source: ArgSource::Immediate(length), .. }, .. }) =
             self.layout
@@ -90,8 +91,8 @@ impl<K: Key, M: Memory> Call<'_, '_, K, M> {
         fill
     }
 
-    /// Returns the key that would be selected last, not counting NaNs. For floats it is an infinity, unless
-    /// the call selects the largest magnitudes.
+    /// Returns the key that would be selected last, not counting NaNs. It is zero if the call selects the
+    /// largest magnitudes. Otherwise, for floats it is an infinity.
     fn worst_key(&self) -> K {
         if self.eligibility.by_magnitude && self.direction == Direction::Largest {
             return K::zeroed();

@@ -20,7 +20,7 @@ mod sealed {
     note = "the CPU engine and `best_available` take slices, vectors and arrays; the GPU engine takes cudarc's slices and views"
 )]
 pub trait Engine<M: Memory>: Sealed {
-    /// Whether the engine may use a GPU, in which case the target architectures are checked.
+    /// Whether requests are checked against the target GPU architectures. It is `false` only for [`Cpu`].
     const USES_GPU: bool;
 
     /// Validates and runs a selection.

@@ -29,6 +29,7 @@ impl Engine<DeviceMemory> for Gpu {
 
     #[allow(private_interfaces, reason = "only this crate uses this method of a sealed trait")]
     fn run<K: Key>(&self, call: Call<'_, '_, K, DeviceMemory>, spec: &EnvSpec) -> Result<(), Error> {
+        // Here and below, `Self::` calls the inherent method of `Gpu` with the same name.
         Self::run(self, call, spec)
     }
 
@@ -63,7 +64,8 @@ impl Engine<DeviceMemory> for Gpu {
     }
 }
 
-/// An engine that runs each request on a GPU if possible, and otherwise falls back to the CPU.
+/// An engine that runs each selection on a GPU if possible, and otherwise falls back to the CPU. Expert
+/// routing always runs on the CPU.
 ///
 /// The buffers are always in host memory. On a GPU, each call copies the inputs to the device and waits for
 /// the results to be copied back. If you make many calls on the same data, keep it on the device and use
@@ -105,8 +107,8 @@ impl BestAvailable {
         let planned = gpu.plan_host_call(call, shape, spec).map_err(|error| error.to_string())?;
         match gpu.load_kernels(&planned) {
             Err(error) if error.is_jit_error() => Err(error.to_string()),
-            // Stay on the GPU even if loading has failed for another reason. `run` and `prepare` load the
-            // kernels again, and handle that error then.
+            // Choose the GPU if the kernels have loaded, and also if loading has failed for a reason other
+            // than the JIT compiler. `run` and `prepare` load the kernels again, and handle that error then.
             _ => Ok((gpu, planned)),
         }
     }

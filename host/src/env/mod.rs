@@ -63,9 +63,10 @@ impl Strictness for Lenient {
 ///
 /// # Naming the type
 ///
-/// The engine and the tokens of the last `require` call are part of the type, so that unsupported requests
-/// can be rejected at compile time. For example, a GPU environment has the type `Env<Gpu>`, or
-/// `Env<Gpu, (NotGuaranteed, Unspecified, Sorted)>` after such a call.
+/// The engine and the tokens of the last `require` call are part of the type. So are the target architectures
+/// and a forced backend, so that unsupported requests can be rejected at compile time. For example, a GPU
+/// environment has the type `Env<Gpu>`, or `Env<Gpu, (NotGuaranteed, Unspecified, Sorted)>` after such a
+/// call.
 ///
 /// To choose the contract or the engine at run time, use [`require_contract`](Self::require_contract) and
 /// [`BestAvailable::with`]. The type is then just `Env`, which is convenient for a struct field:
@@ -110,7 +111,8 @@ impl<E: Clone, R, A, S, B> Clone for Env<E, R, A, S, B> {
 impl Env<Cpu> {
     /// Creates an environment that runs on the CPU, with the default contract.
     ///
-    /// It uses rayon's global thread pool, or the calling thread if the `rayon` feature is disabled.
+    /// It uses rayon's global thread pool, or the calling thread if the `rayon` feature is disabled or the
+    /// pool's threads cannot be started.
     #[must_use]
     pub fn cpu() -> Self {
         Self::new(Cpu::new())
@@ -187,10 +189,10 @@ impl<E, R, A, S, B> Env<E, R, A, S, B> {
 
     /// Checks architectures and forced backends at run time, instead of at compile time.
     ///
-    /// If the device does not support a request, the [`Gpu`](crate::Gpu) engine returns
+    /// For a request that the device does not support, the [`Gpu`](crate::Gpu) engine returns
     /// [`UnsupportedArchitecture`](crate::Error::UnsupportedArchitecture) if a different device would support
     /// it, and [`Unsupported`](crate::Error::Unsupported) otherwise. [`best_available`](Env::best_available)
-    /// falls back to the CPU.
+    /// falls back to the CPU instead.
     #[must_use]
     pub fn lenient(self) -> Env<E, R, A, Lenient, B> {
         self.cast_type_params()
@@ -219,8 +221,9 @@ impl<E, R, A, S, B> Env<E, R, A, S, B> {
     ///
     /// The engine never falls back to another GPU backend, except that the grid backend may leave options
     /// such as a mask to the serving kernel. If the backend does not support a request, a compile-time choice
-    /// in a strict environment is a compile error. A run-time choice makes the call return an error, or fall
-    /// back to the CPU with [`best_available`](Env::best_available).
+    /// in a strict environment is a compile error. With a run-time choice or a [lenient](Self::lenient)
+    /// environment, the call returns an error, or falls back to the CPU with
+    /// [`best_available`](Env::best_available).
     #[must_use]
     pub fn backend<C: BackendChoice>(self, choice: C) -> Env<E, R, A, S, C> {
         Env { backend: choice.choice(), ..self.cast_type_params() }

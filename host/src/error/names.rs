@@ -101,7 +101,7 @@ define_name_enum! {
         Padding = "the buffer of padding flags",
         /// The output of filtered logits.
         Filtered = "the output of filtered logits",
-        /// The output of sparse rows, or of their flags.
+        /// The output of a sparsification: the sparse rows, or the flags that mark their selected keys.
         Sparse = "the output of sparse rows",
         /// The offsets of packed rows.
         OffsetsOut = "the output of offsets",
@@ -155,7 +155,7 @@ define_name_enum! {
         TopP = "top-p",
         /// The id of a merged item or of a token, after any offset is added.
         Id = "an id",
-        /// An index from which a mask is built.
+        /// An index in the list from which a `MaskBits` is built.
         MaskedIndex = "an index of the mask",
         /// The number of adjacent rows that share one length.
         NextN = "next_n",

@@ -7,7 +7,7 @@ use super::names::define_name_enum;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ShardError {
-    /// Two ranks made different requests.
+    /// Another rank has made a different request than this rank.
     #[error("the ranks disagree about {term}: rank {rank} asks for {theirs}, this one for {ours}")]
     Disagreement {
         /// The other rank.
@@ -29,7 +29,7 @@ pub enum ShardError {
         /// The value in this call.
         given: String,
     },
-    /// The length or `k` is not a scalar that the host knows. It must be, because the other ranks need it.
+    /// The length or `k` is not a scalar that the host knows. The host has to send both to the other ranks.
     #[error("a sharded call needs {argument} as one number for all rows, which the host knows")]
     NotOneNumber {
         /// The argument in question.

@@ -13,7 +13,7 @@ use cluster_topk_abi::policy::{ClusterPolicy, ClusterSizing, Streaming};
 ///
 /// ```
 /// use cluster_topk::gpu::ClusterCaps;
-/// // At most four thread blocks to a segment, at most 8 chunks of 16 KiB in the shared memory of each.
+/// // At most four thread blocks per segment, each with at most 8 × 16 KiB of keys in shared memory.
 /// let caps = ClusterCaps { max_cluster_width: Some(4), max_resident_chunks: Some(8), ..ClusterCaps::NONE };
 /// # let _ = caps;
 /// ```
@@ -29,7 +29,8 @@ use cluster_topk_abi::policy::{ClusterPolicy, ClusterSizing, Streaming};
 /// calls, use [`PORTABLE`](Self::PORTABLE).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ClusterCaps {
-    /// Whether to search for the best cluster width and shared memory size, or to use the portable launch.
+    /// Whether to search for the best cluster width and shared memory size, or to use the fixed launch that
+    /// [`PORTABLE`](Self::PORTABLE) describes.
     pub sizing: ClusterSizing,
     /// The maximum number of thread blocks per cluster, from 1 to 16. The default is 8.
     ///
@@ -39,18 +40,20 @@ pub struct ClusterCaps {
     /// A limit of 16 speeds up some calls on a few long rows, but such large clusters can
     /// [stall while another kernel is running](crate::manual::streams#beside-other-kernels).
     pub max_cluster_width: Option<u32>,
-    /// The maximum number of 16 KiB chunks that a block keeps in shared memory. It must be at least 1.
+    /// The maximum number of *chunks*, which are 16 KiB pieces of a segment, that a block keeps in shared
+    /// memory. It must be at least 1.
     pub max_resident_chunks: Option<u32>,
     /// Whether chunks that do not fit in shared memory are streamed through it.
     pub streaming: Streaming,
     /// The maximum length, in keys, of a segment that is given to a single block if it fits in shared memory.
     /// It may be up to 2^31 − 1.
     pub single_block_max_seg_size: u32,
-    /// The largest `k` for which a cluster may use the single-read algorithm. It may be up to 4,096, and 0
-    /// disables the algorithm.
+    /// The largest `k` for which a cluster may use a kernel that reads the keys only once (the gather or
+    /// serving kernel). It may be up to 4,096, and 0 disables those kernels.
     ///
-    /// That algorithm reads all keys once and keeps those that pass a threshold estimated from a sample,
-    /// instead of making several passes over chunks. Setting any of the limits on chunks also disables it.
+    /// Those kernels keep the keys that pass a threshold estimated from a sample, instead of making several
+    /// passes over chunks. Changing `sizing`, `max_resident_chunks`, `streaming` or `min_chunks_per_block`
+    /// from its default also disables them.
     pub read_once_max_k: u32,
     /// The minimum number of chunks that justifies an additional thread block. It must be at least 1.
     pub min_chunks_per_block: u32,

@@ -53,8 +53,8 @@ impl Counters {
     /// Returns [`Error::Driver`] if the memory cannot be allocated or cleared.
     pub fn new(gpu: &Gpu) -> Result<Self, Error> {
         gpu.make_current()?;
-        // Outside the relaxed mode, the allocation and the wait would fail during a graph capture, and
-        // invalidate it.
+        // Outside the relaxed capture mode, allocating the counters and waiting for their memset would fail
+        // during a graph capture, and invalidate it.
         with_relaxed_capture(|| Self::allocate_zeroed(gpu))?
     }
 
@@ -65,6 +65,7 @@ impl Counters {
         let context = gpu.stream.context().clone();
         let users = ResourceUsers::new(&context);
         let counters = Self(Arc::new(CounterAllocation { address, context, users }));
+        // Clear the counters on a temporary stream, to avoid waiting for the engine's stream.
         let stream = result::stream::create(result::stream::StreamKind::NonBlocking)
             .map_err(driver_error("cuStreamCreate"))?;
         // SAFETY: the stream was just created, and no launch can use the counters yet.
@@ -116,7 +117,7 @@ impl Gpu {
 
 impl Drop for CounterAllocation {
     fn drop(&mut self) {
-        // Errors cannot be returned from here.
+        // If a step fails, the memory is leaked, because `drop` cannot return an error.
         if self.context.bind_to_thread().is_ok() && self.users.wait_for_all() {
             // SAFETY: this object owns the memory. Only the engines in `users` have launched kernels with it,
             // and that work has finished. For graphs, the caller of `capture` guarantees that their launches

@@ -15,8 +15,8 @@ use crate::gpu::driver::{self, driver_error};
 use cudarc::driver::{CudaContext, CudaStream, result};
 use std::sync::Arc;
 
-/// Puts a newly created `context`, which nothing else uses yet, into multi-stream mode. This does not wait
-/// for the device.
+/// Puts a newly created `context`, which nothing else uses yet, into multi-stream mode, in which cudarc frees
+/// buffers in the right context. This does not wait for the device.
 pub(in crate::gpu) fn guard_new_context(context: &Arc<CudaContext>) -> Result<(), Error> {
     // With event tracking enabled, creating the first stream would wait for the whole device.
     // SAFETY: nothing else has the context yet, so no buffer is created while tracking is disabled.
@@ -28,7 +28,7 @@ pub(in crate::gpu) fn guard_new_context(context: &Arc<CudaContext>) -> Result<()
 }
 
 /// Puts the context of `stream` into multi-stream mode if `stream` is the default stream. The context may
-/// already be in use.
+/// already be in use. If the mode changes, this waits for the work on `stream`.
 ///
 /// If event tracking is disabled, cudarc never makes the context current for a free, so this does nothing.
 pub(in crate::gpu) fn guard_stream(stream: &CudaStream) -> Result<(), Error> {

@@ -20,7 +20,7 @@ pub(in crate::gpu) struct EmbeddedModule {
 }
 
 /// The machine code of one module for one architecture. It includes the module's
-/// [portable kernels](super::kernel_text::PORTABLE_SUFFIX).
+/// [portable kernels](super::kernel_text::PORTABLE_SUFFIX), whose cluster width is compiled in.
 #[derive(Debug)]
 pub(super) struct Cubin {
     /// The architecture, such as `sm_90`.
@@ -42,6 +42,7 @@ pub(in crate::gpu) fn has_device_code() -> bool {
     !MODULES.is_empty()
 }
 
+/// The error for embedded code that is missing or cannot be decoded.
 pub(super) const DEVICE_CODE_MISSING: Error =
     Error::DeviceCodeMissing { remedy: crate::gpu::MISSING_CODE_REMEDY };
 

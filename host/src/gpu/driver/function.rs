@@ -54,9 +54,9 @@ impl LoadedModule {
 impl Drop for LoadedModule {
     fn drop(&mut self) {
         if self.context.bind_to_thread().is_ok() {
-            // Unloading may wait for the device. During a capture, even on another thread, only the
-            // relaxed mode allows that. In other modes the capture would be invalidated, and the
-            // module would stay loaded. Errors cannot be returned from here.
+            // Unloading may wait for the device. During a capture, even on another thread, only the relaxed
+            // capture mode allows that. In other modes the capture would be invalidated, and the module would
+            // stay loaded. Errors cannot be returned from here.
             //
             // SAFETY: this object owns the handle, and outlives all of its kernels. `KernelCache` has waited
             // for their launches to finish.
@@ -109,8 +109,8 @@ impl LoadedKernel {
 }
 
 impl Function {
-    /// Sets the kernel attributes that a launch with `shape` needs. Limits are never lowered, because another
-    /// thread may be about to launch the kernel with a larger shape.
+    /// Sets the kernel attributes that a launch with `shape` needs. The kernel's shared memory limit is never
+    /// lowered, because another thread may be about to launch the kernel with a larger shape.
     pub(in crate::gpu) fn set_attributes_for(&self, shape: LaunchShape) -> Result<(), Error> {
         let mut current = lock_ignoring_poison(&self.kernel.attributes);
         if shape.shared_bytes > current.max_dynamic_smem_bytes {
@@ -175,6 +175,8 @@ impl Function {
         params: &P,
     ) -> Result<(), Error> {
         let mut attributes = ArrayVec::<_, 2>::new();
+        // A portable kernel has its cluster width compiled in. Its shape has a width of 1, so it gets no
+        // attribute.
         if shape.cluster_width > 1 {
             attributes.push(cluster_attribute(shape));
         }

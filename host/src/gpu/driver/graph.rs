@@ -12,7 +12,8 @@ impl Graph {
     /// Captures the work that `enqueue` adds to a temporary stream in the current context.
     ///
     /// The engine's own stream is not used, because it may be the default stream, which cannot be captured.
-    /// The temporary stream bypasses cudarc, which would otherwise start to track events for all buffers.
+    /// The temporary stream is a raw handle, because a second `CudaStream` would make cudarc start to track
+    /// events for all buffers.
     pub(in crate::gpu) fn capture(
         enqueue: impl FnOnce(CUstream) -> Result<(), Error>,
     ) -> Result<Self, Error> {
@@ -34,7 +35,7 @@ impl Graph {
         stream: CUstream,
         enqueue: impl FnOnce(CUstream) -> Result<(), Error>,
     ) -> Result<Self, Error> {
-        // The relaxed mode does not restrict what other threads may do during the capture.
+        // The relaxed capture mode does not restrict what other threads may do during the capture.
         // SAFETY: the caller guarantees that the stream is live and otherwise unused.
         unsafe { result::stream::begin_capture(stream, CUstreamCaptureMode::CU_STREAM_CAPTURE_MODE_RELAXED) }
             .map_err(driver_error("cuStreamBeginCapture"))?;

@@ -16,6 +16,8 @@ pub(in crate::gpu) struct KernelInfo {
     pub(in crate::gpu) needs_cluster: bool,
 }
 
+/// Every kernel in the embedded PTX modules. The `_portable` kernels are not listed, because they are derived
+/// from these on demand.
 pub(in crate::gpu) static KERNELS: LazyLock<Vec<KernelInfo>> = LazyLock::new(|| {
     assert!(!MODULES.is_empty(), "this build has no device code: run `cargo xtask device build`");
     let mut kernels = Vec::new();

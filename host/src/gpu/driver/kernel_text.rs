@@ -13,7 +13,9 @@ pub(super) const ENTRY_DIRECTIVE: &str = ".visible .entry ";
 pub(super) const PORTABLE_SUFFIX: &str = "_portable";
 
 /// Returns a PTX module that contains only the kernel `entry`, so that the driver compiles no other kernels.
-/// Returns `None` if `module` does not contain it.
+/// `module` is the PTX text of a whole module. Returns `None` if it does not contain the kernel. If `entry`
+/// ends in [`PORTABLE_SUFFIX`], the result is the kernel without that suffix, renamed and given a fixed
+/// cluster width.
 ///
 /// Our kernels call no functions, so a kernel needs nothing else from its module except the header.
 pub(super) fn extract_kernel(module: &str, entry: &str) -> Option<String> {

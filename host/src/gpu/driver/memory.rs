@@ -31,7 +31,8 @@ pub struct DeviceViewMut<'a, T> {
 /// Where a [`DeviceView`] gets its address from.
 #[derive(Clone, Copy)]
 pub(in crate::gpu) enum BufferSource<'a> {
-    /// A buffer of cudarc or cust, whose stream has to be ordered with the call.
+    /// A cudarc buffer, or a cust buffer that a scope has borrowed. [`StreamOrder`] orders the call with the
+    /// buffer's other uses.
     Managed(&'a dyn ReadableBuffer),
     /// A raw device address. The user is responsible for its lifetime and for stream ordering.
     Raw(u64),

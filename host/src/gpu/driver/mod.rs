@@ -156,6 +156,7 @@ pub(in crate::gpu) fn is_idle(stream: &CudaStream) -> Result<bool, Error> {
 /// invalidates that capture. By default this applies even to captures on other threads.
 pub(in crate::gpu) fn with_relaxed_capture<T>(f: impl FnOnce() -> T) -> Result<T, Error> {
     let mut mode = sys::CUstreamCaptureMode::CU_STREAM_CAPTURE_MODE_RELAXED;
+    // Each call exchanges the thread's capture mode with `mode`.
     let mut swap_mode = || {
         // SAFETY: `mode` is valid for reads and writes.
         unsafe { sys::cuThreadExchangeStreamCaptureMode(&raw mut mode) }

@@ -35,8 +35,8 @@ impl fmt::Debug for PtxEdit {
 struct LazyKernel {
     /// Held while the kernel is loading, so that no other thread loads it too.
     load_lock: Mutex<()>,
-    /// The kernel, or the error of the JIT compiler. That error is cached, because another attempt would be
-    /// just as slow. Other errors, such as a lack of memory, may be temporary and are not cached.
+    /// The kernel, or an [`Error::Jit`]. That error is cached, because another attempt would be just as slow.
+    /// Other errors, such as a lack of memory, may be temporary and are not cached.
     loaded: OnceLock<Result<Arc<LoadedKernel>, Error>>,
 }
 
@@ -68,7 +68,7 @@ impl Drop for KernelCache {
 impl KernelCache {
     /// Returns the cache that all engines in `context` share, and creates it if there is none.
     pub(in crate::gpu) fn for_context(context: &Arc<CudaContext>, platform: DevicePlatform) -> Arc<Self> {
-        /// The key is the address of the context's handle.
+        /// The key is the context's `CUcontext` handle, as an integer.
         type CachesByContext = HashMap<usize, Weak<KernelCache>>;
         static CACHES: OnceLock<Mutex<CachesByContext>> = OnceLock::new();
         let mut caches = lock_ignoring_poison(CACHES.get_or_init(Mutex::default));
@@ -128,8 +128,8 @@ impl KernelCache {
         Ok(Function { kernel: self.load(kernel.module, kernel.entry)?, uses_dependent_launch })
     }
 
-    /// Returns whether the kernels of `module` run from a cubin or from PTX. If the module is not loaded yet,
-    /// the driver may still reject its cubin.
+    /// Returns whether the kernels of `module` run from a cubin or from PTX. Until the kernels are loaded,
+    /// this is a prediction, because the driver may still reject the cubin.
     pub(in crate::gpu) fn kernel_code(&self, module: &str) -> KernelCode {
         self.usable_cubin(module).map_or_else(KernelCode::Ptx, |cubin| KernelCode::Cubin { arch: cubin.arch })
     }
@@ -149,7 +149,7 @@ impl KernelCache {
         Ok(cubin)
     }
 
-    /// Loads every kernel that supports keys of `width`, in parallel on all CPUs.
+    /// Loads the kernels that [`kernels_for_key_width`] lists, in parallel on all CPUs.
     pub(in crate::gpu) fn load_all(&self, width: KeyWidth, has_clusters: bool) -> Result<(), Error> {
         let kernels = kernels_for_key_width(width, has_clusters)?;
         let kernels = Mutex::new(kernels.iter());
@@ -183,8 +183,8 @@ impl KernelCache {
             return loaded.clone();
         }
         self.context.bind_to_thread().map_err(driver_error("cuCtxSetCurrent"))?;
-        // Another stream may be in a graph capture, even on another thread. Outside the relaxed mode, the
-        // load would then fail and invalidate that capture.
+        // Another stream may be in a graph capture, even on another thread. Outside the relaxed capture mode,
+        // the load would then fail and invalidate that capture.
         let loaded = with_relaxed_capture(|| self.load_cubin_or_ptx(module, entry))?;
         match loaded {
             Ok(_) | Err(Error::Jit { .. }) => lazy_kernel.loaded.get_or_init(|| loaded.map(Arc::new)).clone(),
@@ -250,6 +250,7 @@ fn c_string(text: String) -> Result<CString, Error> {
     CString::new(text).map_err(|_| DEVICE_CODE_MISSING)
 }
 
+/// Reports the loading of a kernel on stderr, if the variable `CLUSTER_TOPK_LOG_KERNELS` is set.
 fn log_load(module: &str, entry: &str, code: KernelCode) {
     if module != EMPTY_KERNEL.module && std::env::var_os("CLUSTER_TOPK_LOG_KERNELS").is_some() {
         eprintln!("cluster-topk: loading {entry} of {module}: {code}");
@@ -299,7 +300,8 @@ fn jit_error(call: &'static str) -> impl Fn(DriverError) -> Error {
 }
 
 /// Returns the module and entry point of every kernel that supports keys of `width`. Modules that need sm_90
-/// are included only if `has_clusters`.
+/// are included only if `has_clusters`. The `_portable` kernels are never included, because the PTX modules
+/// do not store them.
 fn kernels_for_key_width(width: KeyWidth, has_clusters: bool) -> Result<Vec<(&'static str, String)>, Error> {
     let suffix = format!("_{}", width.bits());
     let mut kernels = Vec::new();

@@ -13,10 +13,10 @@ use std::fmt::Write;
 type RecentNumbers = [i64; 6];
 
 /// If a new number differs from its nearest recent number by less than this, it replaces that number in the
-/// list. Otherwise it replaces the oldest number.
+/// list. Otherwise it replaces the oldest number. In both cases, the new number moves to the front.
 const NEAR_DISTANCE: i64 = 32;
 
-/// Returns `ptx` with its numbers encoded as differences.
+/// Returns `ptx` with its register and label numbers encoded as differences.
 #[allow(dead_code, reason = "the library only decodes")]
 pub(crate) fn encode_relative(ptx: &str) -> String {
     rewrite_numbers(ptx, |rest, recent, out| {

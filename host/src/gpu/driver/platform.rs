@@ -4,8 +4,8 @@ use super::embedded::Cubin;
 use crate::error::{Error, Fallback};
 use cluster_topk_abi::arch::ComputeCapability;
 
-/// The cubins for sm_80 and sm_90 are compiled by ptxas 12.9, so they load on any driver for CUDA 12.0 or
-/// newer.
+/// CUDA 12.0, in the driver's encoding. The cubins for sm_80 and sm_90 are compiled by ptxas 12.9, so they
+/// load on any driver for CUDA 12.0 or newer.
 const MIN_DRIVER_FOR_CUBINS: u32 = 12_000;
 /// The cubins for sm_100 and sm_120 are compiled by ptxas 13.5, so they need CUDA 13.0, which is driver 580.
 const MIN_DRIVER_FOR_BLACKWELL_CUBINS: u32 = 13_000;
@@ -53,7 +53,7 @@ impl DevicePlatform {
         self.driver_version >= required
     }
 
-    /// Returns the architecture whose cubins run on this GPU.
+    /// Returns the architecture whose cubins run on this GPU, or `None` if the GPU has to use PTX.
     ///
     /// A cubin normally also runs on later GPUs of the same major version. NVIDIA does not guarantee that for
     /// Tegra GPUs, such as 8.7, so the supported versions are listed explicitly.

@@ -51,7 +51,7 @@ pub(in crate::gpu) fn query_limits(
     let empty_kernel = kernel_cache.get_or_load(EMPTY_KERNEL, uses_dependent_launch)?;
 
     let max_active_clusters = query_max_active_clusters(&empty_kernel, capability, shared_bytes)?;
-    // A width counts as supported only if it works in the worst case, where each block fills an SM.
+    // A cluster width counts as supported only if it works in the worst case, where each block fills an SM.
     let is_launchable = |&width: &u32| max_active_clusters[width.ilog2() as usize].one_block_per_sm > 0;
     Ok(DeviceLimits {
         smem_per_block_optin_bytes: shared_bytes,
@@ -77,7 +77,8 @@ fn query_max_active_clusters(
         return Ok(clusters);
     }
     let max_width = capability.limits().map_or(MAX_CLUSTER_WIDTH, |limits| limits.max_cluster_width);
-    // An SM has `shared_bytes` plus the reserve of one block. A second block needs a reserve of its own.
+    // The driver reserves some shared memory for each block. An SM has `shared_bytes` plus one such reserve,
+    // so two blocks share what is left after a second reserve.
     let half_bytes = shared_bytes.saturating_sub(SMEM_RESERVED_PER_BLOCK) / 2;
     for width in CLUSTER_WIDTHS.into_iter().filter(|&width| width <= max_width) {
         let one_block_per_sm =

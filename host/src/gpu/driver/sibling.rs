@@ -6,10 +6,12 @@ use core::ffi::c_void;
 use std::sync::Arc;
 
 impl Gpu {
-    /// Returns a copy of this engine that runs on `stream`, and has no counters.
+    /// Returns a copy of this engine that runs on `stream`, and has no persistent
+    /// [`Counters`](super::counters::Counters).
     ///
     /// Unlike [`Gpu::on_raw`], this loads no kernel and does not query the device, so it works during a graph
-    /// capture. The Python package needs that, because XLA may first pass a stream while it is capturing it.
+    /// capture. The Python package needs that, because XLA may already be capturing a stream when the package
+    /// first sees it.
     ///
     /// # Safety
     ///

@@ -3,7 +3,7 @@
 //!
 //! A cudarc buffer's *owner* is the stream on which it was allocated, and on which cudarc will free it.
 //! cudarc also keeps two *access events* per buffer, for its last reader and its last writer. Those events
-//! are not enough: they miss every reader except the last, and cudarc records none of them as long as it
+//! are not enough: they miss every reader except the last, and cudarc records neither event as long as it
 //! knows only the default stream. A call therefore orders the streams itself:
 //!
 //! 1. Before the kernels, the engine's stream waits for the owner.
@@ -73,7 +73,8 @@ impl<'s> StreamOrder<'s> {
         self.mode
     }
 
-    /// Registers the stream that owns a buffer. Call this before asking cudarc for the buffer's address.
+    /// Registers `owner`, the stream on which a buffer was allocated, or returns an error if the call cannot
+    /// use a buffer of that stream. Call this before asking cudarc for the buffer's address.
     pub(in crate::gpu) fn add_owner(
         &mut self,
         owner: &Arc<CudaStream>,
@@ -112,8 +113,9 @@ impl<'s> StreamOrder<'s> {
         }
     }
 
-    /// Takes over the access event that cudarc returns with a buffer's address, in order to record it on
-    /// `owner`. cudarc would otherwise record the event on the engine's stream.
+    /// Takes the buffer's access event out of `access`, the guard that cudarc returns with the buffer's
+    /// address. The guard would otherwise record the event on the engine's stream. After an eager call, the
+    /// event is recorded on `owner` instead, if cudarc synchronises the context's streams.
     pub(in crate::gpu) fn add_access_event(&mut self, mut access: SyncOnDrop<'s>, owner: Arc<CudaStream>) {
         if let SyncOnDrop::Record(event) = &mut access
             && let Some((event, _)) = event.take()
@@ -140,8 +142,9 @@ impl<'s> StreamOrder<'s> {
         for owner in &self.owner_streams {
             self.engine_stream.join(owner).map_err(driver_error("cuStreamWaitEvent"))?;
         }
-        // cust may have copied data into a scope's buffers on the default stream since the scope began. A
-        // non-blocking stream has to wait for such copies explicitly.
+        // Completion events mean that the call uses buffers of a cust `Scope`. cust may have copied data into
+        // them on the default stream since the scope began. A non-blocking stream has to wait for such copies
+        // explicitly.
         #[cfg(feature = "cust")]
         if !self.completion_events.is_empty() && !driver::is_blocking(self.engine_stream)? {
             self.engine_stream

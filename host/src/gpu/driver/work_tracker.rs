@@ -29,12 +29,13 @@ pub(in crate::gpu) struct ResourceUsers {
 enum PendingWork {
     /// The engine is alive, so its stream is too, and may get more work.
     OnStream(Arc<CudaStream>),
-    /// The engine has been dropped, and all of its work precedes this event. The stream is no longer used,
-    /// because the owner of a raw stream may have destroyed it.
+    /// All work that the engine has enqueued precedes this event. A dropped engine is tracked in this way,
+    /// because the library that created a raw stream may destroy the stream after that.
     BeforeEvent(Event),
     /// The work has finished.
     Done,
-    /// The work cannot be waited for, because the stream was being captured when the engine was dropped.
+    /// The work cannot be waited for, because the stream was being captured when an event had to be recorded,
+    /// or because the thread's capture mode could not be changed.
     Unwaitable,
 }
 
@@ -84,8 +85,8 @@ impl ResourceUsers {
         }
     }
 
-    /// Waits for all work that the engines have enqueued. Returns `false` if a graph capture prevents the
-    /// wait. The resource must then be leaked.
+    /// Waits for all work that the engines have enqueued. Returns `false` if some of the work cannot be
+    /// waited for, usually because of a graph capture. The resource must then be leaked.
     #[must_use]
     pub(in crate::gpu) fn wait_for_all(&self) -> bool {
         lock_ignoring_poison(&self.pending_work).iter().all(|work| lock_ignoring_poison(work).wait())
@@ -128,7 +129,7 @@ impl PendingWork {
         Ok(if is_capturing_or_implicit(stream)? { Self::Unwaitable } else { Self::BeforeEvent(event) })
     }
 
-    /// Waits for the work. Returns `false` if a graph capture prevents the wait.
+    /// Waits for the work. Returns `false` if that is not possible, usually because of a graph capture.
     fn wait(&self) -> bool {
         match self {
             Self::OnStream(stream) => Self::snapshot(stream).wait(),

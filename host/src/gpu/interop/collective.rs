@@ -1,5 +1,5 @@
-//! The device operations that a [sharded](crate::sharded) call needs in addition to its two selections: raw
-//! access to its workspace, memsets, and copies.
+//! The device operations that a [sharded](crate::sharded) call needs in addition to its two selections:
+//! validating its buffers, raw access to its workspace, memsets, and copies.
 #![allow(unsafe_code, reason = "operates on raw device addresses")]
 
 use crate::call::{Call, EnvSpec};
@@ -37,9 +37,9 @@ impl Gpu {
         streams.wait_for_owners()
     }
 
-    /// Calls `work` with the device addresses of `workspace` and `table`, an optional read-only array that
-    /// the sharded call has uploaded. Whatever `work` enqueues is ordered with the streams that own these two
-    /// buffers, as for the buffers of an ordinary call.
+    /// Calls `work` with the device addresses of `workspace` and `table`, an optional read-only array of list
+    /// lengths or shard offsets that the sharded call has uploaded. Whatever `work` enqueues is ordered with
+    /// the streams that own these two buffers, as for the buffers of an ordinary call.
     ///
     /// Call [`check_buffers`](Self::check_buffers) first.
     pub(crate) fn with_workspace(

@@ -119,13 +119,14 @@ impl Gpu {
         work: impl for<'scope> FnOnce(&'scope Scope<'scope, 'env>) -> Result<R, Error>,
     ) -> Result<R, Error> {
         let context = self.stream.context();
-        // cust copies data on the legacy default stream, and a non-blocking stream would not wait for that.
+        // Wait for the legacy default stream, on which cust copies data. If the engine's stream is
+        // non-blocking, it would not do so by itself.
         self.stream.join(&context.default_stream()).map_err(driver_error("cuStreamWaitEvent"))?;
         let completion_event = context.new_event(None).map_err(driver_error("cuEventCreate"))?;
         let scope =
             Scope { stream: self.stream.clone(), completion_event, scope: PhantomData, env: PhantomData };
-        // The guard waits if `work` panics. It can ignore an error, which means that the GPU work has failed
-        // and is no longer running.
+        // The guard waits only if `work` panics, and is disarmed by `forget` otherwise. It can ignore an
+        // error, which means that the GPU work has failed and is no longer running.
         let wait_on_panic =
             DropGuard::new(&scope.completion_event, |event| drop(driver::wait_for_event(event)));
         let result = work(&scope);
@@ -250,8 +251,9 @@ struct BorrowedBuffer<'scope> {
 }
 
 impl BorrowedBuffer<'_> {
-    /// Returns the buffer's address, and makes the call record the scope's completion event. Only eager calls
-    /// on the scope's own stream are accepted, because the scope could not wait for any others.
+    /// Returns the buffer's address, and makes the call record the scope's completion event. The call must
+    /// run on the scope's own stream and must not be captured into a graph, because the scope could not wait
+    /// for it otherwise.
     fn acquire<'s>(&'s self, streams: &mut StreamOrder<'s>, buffer: BufferName) -> Result<u64, Error> {
         if !self.is_in_context {
             return Err(Error::WrongDevice { buffer });

@@ -134,7 +134,7 @@ impl<'o> StagingBuffers<'_, 'o> {
         })
     }
 
-    fn stage_scalar(
+    fn stage_argument(
         &mut self,
         argument: &LoweredArg<'_, HostMemory>,
     ) -> Result<LoweredArg<'static, DeviceMemory>, Error> {
@@ -153,7 +153,7 @@ impl<'o> StagingBuffers<'_, 'o> {
         Ok(match layout {
             SegmentLayout::Rows { count, size, pitch, starts, size_rule } => SegmentLayout::Rows {
                 count,
-                size: self.stage_scalar(&size)?,
+                size: self.stage_argument(&size)?,
                 pitch,
                 starts: self.stage_optional_integers(starts)?,
                 size_rule,
@@ -202,7 +202,8 @@ impl<'o> StagingBuffers<'_, 'o> {
         let mask = match mask {
             Some(Mask { words, rows, row_map, .. }) => {
                 let (words, row_map) = (self.stage_integers(words)?, self.stage_optional_integers(row_map)?);
-                // The mask's lengths have already been validated on the host, so the copy omits them.
+                // The copy omits the mask's lengths, which the host has already validated. That validation
+                // also rejects a mask of booleans.
                 Some(Mask { words, rows, row_map, length_range: None, row_lengths: &[], booleans: None })
             }
             None => None,
@@ -221,7 +222,7 @@ impl<'o> StagingBuffers<'_, 'o> {
         &mut self,
         map: IndexMap<'_, HostMemory>,
     ) -> Result<IndexMap<'static, DeviceMemory>, Error> {
-        let offset = map.offset.map(|offset| self.stage_scalar(&offset)).transpose()?;
+        let offset = map.offset.map(|offset| self.stage_argument(&offset)).transpose()?;
         let pages = match map.pages {
             Some(PageMapping { table: PageTable { entries, rows, row_map }, page_size }) => {
                 Some(PageMapping {
@@ -250,7 +251,7 @@ pub(crate) fn run<K: Key>(
     // Reject a stream that is being captured before enqueuing anything. The capture would record the copies,
     // and the final wait would invalidate it.
     gpu.check_capture_state(LaunchMode::Eager)?;
-    // A call that writes no items or padding needs no GPU. Its only output is the item counts, which are all
+    // If no output row can receive an item or padding, the call needs no GPU. It only sets the item counts to
     // 0.
     if !shape.writes_rows() {
         if let Some(counts) = call.item_counts {
@@ -258,8 +259,8 @@ pub(crate) fn run<K: Key>(
         }
         return Ok(());
     }
-    // Decide on the padding now. The default padding depends on the row lengths and bounds, and the staged
-    // call gets tighter bounds than the caller declared.
+    // Resolve the default fill from the caller's own arguments, before `tighten_bounds` replaces the declared
+    // bounds with the actual lengths.
     let fill_mode = call.effective_fill().into();
     let mut staging = StagingBuffers { gpu, buffers: Vec::new(), outputs: Vec::new() };
     let mut call = Call {
@@ -267,7 +268,7 @@ pub(crate) fn run<K: Key>(
         layout: shape.tighten_bounds(staging.stage_segments(call.layout)?),
         element_stride: call.element_stride,
         direction: call.direction,
-        k: staging.stage_scalar(&call.k)?,
+        k: staging.stage_argument(&call.k)?,
         keys_out: call.keys_out.map(|out| staging.stage_output(out)).transpose()?,
         payload: staging.stage_payload(call.payload)?,
         raw_indices: call.raw_indices.map(|out| staging.stage_indices(out)).transpose()?,
