@@ -57,6 +57,7 @@ pub trait Job<'w, V>: Sized + Sealed<V> {
 
     /// Returns the size of the [workspace](Self::workspace) in bytes. Jobs on host memory need none.
     fn workspace_bytes(&self, env: &V) -> Result<usize, Error> {
+        // Plan only to report an invalid job.
         self.plan(env).map(|_| 0)
     }
 
@@ -94,7 +95,8 @@ mod sealed {
 ///
 /// The arguments are `[generics] Type: workspace lifetime, memory, environment`. They may be followed by the
 /// names of further methods to forward (`workspace_bytes`, `prepare` or `capture`), and by methods written
-/// out in braces. The macro's last three rules each generate one of the further methods.
+/// out in braces. For each such name, the macro calls itself, and one of its last three rules generates the
+/// method.
 ///
 /// This macro does not set the floating-point mode. Use it directly only for a job whose inherent methods are
 /// generic over the memory, and therefore written by hand.

@@ -28,8 +28,8 @@ pub trait Key: sealed::Sealed + bytemuck::Pod + Send + Sync + core::fmt::Debug {
     /// The unsigned integer type that is as wide as the key.
     #[doc(hidden)]
     type Ordered: RankBits;
-    /// Maps the key to an unsigned integer of the same order. −0.0 and +0.0 get the same integer. Negative
-    /// NaNs get the smallest integers, and positive NaNs the largest.
+    /// Maps the key to an unsigned integer that ascends with the key, whatever the direction of a call. −0.0
+    /// and +0.0 get the same integer. Negative NaNs get the smallest integers, and positive NaNs the largest.
     #[doc(hidden)]
     fn to_ordered_bits(self) -> Self::Ordered;
 
@@ -43,8 +43,8 @@ pub trait Key: sealed::Sealed + bytemuck::Pod + Send + Sync + core::fmt::Debug {
     /// assert_eq!(f32::INFINITY.key_cmp(f32::NAN), Less);
     /// ```
     fn key_cmp(self, other: Self) -> core::cmp::Ordering {
-        // The negative NaNs have the smallest ordered bits. Adding this offset, modulo the key width, wraps
-        // them around to the top, so that all NaNs are larger than all numbers.
+        // The negative NaNs have the smallest ordered bits. Adding this offset, and truncating the sum to the
+        // key's width, wraps them around to the top, so that all NaNs are larger than all numbers.
         let nan_offset = NanOrder::Largest.shift(Self::TYPE, Direction::Largest);
         let rank =
             |key: Self| key.to_ordered_bits().to_u64().wrapping_add(nan_offset) & Self::TYPE.width().mask();
@@ -96,8 +96,8 @@ pub trait RankBits: KeyBits + bytemuck::Pod + core::ops::BitXor<Output = Self> {
     fn unpack_index(packed: Self::Packed) -> u32;
     /// Inverts the bits of the index in `packed`, which reverses the order among equal ranks.
     fn flip_index(packed: Self::Packed) -> Self::Packed;
-    /// Returns the larger of two ranks, in a form that compiles to a vector instruction if the target has
-    /// one.
+    /// Returns the larger of two ranks. It is written so that a loop over it compiles to vector instructions
+    /// if the target has them.
     fn vectorizable_max(self, other: Self) -> Self;
     /// Converts the bits of a float from sign and magnitude to *offset binary*: the midpoint of the integer
     /// range, plus or minus the magnitude. −0.0 and +0.0 both map to the midpoint.

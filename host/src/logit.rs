@@ -26,7 +26,8 @@ impl Logit for bf16 {
     const NEG_INFINITY_LOGIT: Self = Self::NEG_INFINITY;
 }
 
-/// Converts logits of type `logit_type`, given as `bytes`, to `f32`. `out` must have one element per logit.
+/// Converts logits of type `logit_type`, given as `bytes`, to `f32`. The type must be that of a [`Logit`],
+/// and `out` must have one element per logit.
 #[inline(always)]
 pub(crate) fn convert_logits_to_f32(bytes: &[u8], logit_type: KeyType, out: &mut [f32]) {
     match logit_type {
@@ -43,8 +44,8 @@ pub(crate) fn convert_logits_to_f32(bytes: &[u8], logit_type: KeyType, out: &mut
     }
 }
 
-/// Returns the largest logit, ignoring NaNs, or −∞ if there is none. If both −0.0 and +0.0 are the largest,
-/// either may be returned.
+/// Returns the largest logit, ignoring NaNs. Returns −∞ if `logits` is empty or holds only NaNs. If both −0.0
+/// and +0.0 are the largest, either may be returned.
 #[inline(always)]
 pub(crate) fn find_max_logit(logits: &[f32]) -> f32 {
     let larger = |best: f32, &logit: &f32| if logit > best { logit } else { best };

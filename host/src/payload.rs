@@ -45,10 +45,11 @@ mod sealed {
     note = "give an output buffer of u32, i32, u64, i64 or usize; u32 holds every index, there are at most 2^31 - 1 keys in a row"
 )]
 pub trait Index: sealed::Sealed + bytemuck::Pod + Send + Sync {
-    /// Wraps an output of this type in the enum that can hold any index type.
+    /// Wraps an output buffer of this type in an `IndexOut`, which can hold a buffer of any index type.
     #[doc(hidden)]
     #[allow(private_interfaces, reason = "only this crate uses this method of a sealed trait")]
     fn to_index_out<'a, M: Memory>(view: M::ViewMut<'a, Self>) -> IndexOut<'a, M>;
+    /// Converts the index to an `i64`. An unsigned value above `i64::MAX` wraps around.
     #[doc(hidden)]
     fn widen(self) -> i64;
     #[doc(hidden)]

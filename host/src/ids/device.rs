@@ -33,7 +33,8 @@ pub(crate) const fn id_mask_kernel<K: Key>() -> KernelName {
 
 impl IdRows<'_, DeviceMemory> {
     /// Registers the ids as an input of `launch`, and returns their location.
-    /// [`check_buffer_len`](Self::check_buffer_len) must have succeeded for these `dimensions`.
+    /// [`check_buffer_len`](Self::check_buffer_len) must have succeeded for these `dimensions`, which are
+    /// `[rows, length]`.
     pub(crate) fn lower<'s>(
         &'s self,
         launch: &mut KernelLaunch<'s>,
@@ -50,7 +51,7 @@ impl IdMask<RawBuffer<u32>> {
         self.mask_from_words(self.words.view())
     }
 
-    /// Returns this mask in the form that a kernel's parameters use.
+    /// Returns this mask as the [`Eligibility`] that a kernel's parameters hold.
     pub(crate) const fn to_eligibility(self) -> Eligibility {
         let words = self.length.div_ceil(32);
         let rows = TableRows { pitch: words as u64, count: self.rows as u64, ..TableRows::SHARED };
@@ -72,6 +73,8 @@ impl IdMask<RawBuffer<u32>> {
         ids: DeviceIdTable,
         input_mask: Eligibility,
     ) -> Result<(), Error> {
+        // The kernel's threads divide the words of the mask among them, so a word takes the place of an item
+        // in `launch_per_item`.
         let make_params = |threads_log2| IdMaskParams {
             ids: ids.address,
             id_pitch: ids.pitch,

@@ -40,6 +40,7 @@ pub(crate) struct IdMask<W> {
 }
 
 impl<M: Memory> IdRows<'_, M> {
+    /// Returns the number of elements that the buffer needs for `rows` rows of `length` ids.
     fn required_elements(&self, [rows, length]: [usize; 2]) -> u128 {
         elements_spanned_by_rows(rows as u64, self.pitch as u64, length as u64, 1)
     }
@@ -100,7 +101,7 @@ impl<'i> IdRows<'i, HostMemory> {
     }
 
     /// Returns whether any column of any row has the id [`NO_ID`]. `dimensions` is `[rows, length]`.
-    pub(crate) fn has_empty_slots(self, dimensions: [usize; 2]) -> bool {
+    pub(crate) fn has_empty_columns(self, dimensions: [usize; 2]) -> bool {
         self.distinct_rows(dimensions).any(|ids| ids.contains(&NO_ID))
     }
 

@@ -114,8 +114,8 @@ impl<'o, K: Key, M: Memory> Accumulator<'o, K, M> {
         Adding { accumulator: self, chunk, workspace: None }
     }
 
-    /// Returns the number of slots per query that hold earlier results: 0 before the first chunk, and then
-    /// `k`.
+    /// Returns the number of slots per query that hold earlier results: `k` after the first chunk or after
+    /// [`resume`](Self::resume), and otherwise 0.
     pub(super) const fn prior_len(&self) -> usize {
         if self.has_results { self.params.k } else { 0 }
     }
@@ -190,6 +190,7 @@ impl<'a, 'i, K: Key, M: Memory> Adding<'a, 'i, '_, K, M> {
         let Accumulator { params, outputs, has_ids: had_ids, .. } = &*self.accumulator;
         let [rows, length] = checked_dimensions(self.chunk.keys)?;
         let has_ids = self.chunk.ids.is_some();
+        // Reject a chunk with ids after chunks without ids, and the reverse.
         if length > 0 && *had_ids == Some(!has_ids) {
             return Err(Error::MixedIds { has_ids });
         }

@@ -4,7 +4,7 @@
 //! 1. If the chunk has ids, a kernel builds the mask that excludes its empty columns.
 //! 2. A selection reduces the chunk to one list per query.
 //! 3. The kernel `join_lists` copies each query's earlier results and lists into one *joined row* in the
-//!    workspace, and drops the empty slots.
+//!    workspace, and drops the empty slots. A long row is copied in pieces, and then needs a second launch.
 //! 4. A selection from the joined rows writes the outputs.
 #![allow(unsafe_code, reason = "launching a kernel and capturing a graph are unsafe")]
 
@@ -66,6 +66,7 @@ struct MergeSteps<'i, K: Key> {
     id_mask: Option<IdMask<RawBuffer<u32>>>,
     /// The selection that writes `lists`, if the input is a chunk.
     chunk_selection: Option<Call<'i, 'static, K, DeviceMemory>>,
+    /// The input of the join: either the caller's lists, or the outputs of `chunk_selection`.
     lists: Lists<'i, K, DeviceMemory>,
     joined_rows: JoinedRows,
     /// How the threads of `join_lists` share the copying.
@@ -133,11 +134,11 @@ impl<'i, K: Key> DeviceMerge<'_, 'i, K> {
         Ok(MergeSteps { id_mask, chunk_selection, lists, joined_rows, teams, final_selection })
     }
 
-    /// Divides the threads of `join_lists` into *teams*, and returns the division and the address of the span
-    /// lengths, or 0 if there are none.
+    /// Divides the threads of `join_lists` into *teams*. Returns the division, and the address of the array
+    /// that receives each span's number of items. The address is 0 if each query is a single span.
     ///
     /// A query with many slots is divided into *spans*, and each team copies one span. If the workspace has
-    /// no space for the span lengths, a single team copies each query instead.
+    /// no space for that array, a single team copies each query instead.
     fn plan_teams(self, slots_per_row: u32, scratch: &mut WorkspaceAllocator) -> (JoinTeams, u64) {
         let queries = self.params.queries;
         let teams = JoinTeams::new(queries as u32, slots_per_row, self.gpu.sm_count());
@@ -208,11 +209,11 @@ impl<'i, K: Key> DeviceMerge<'_, 'i, K> {
         let [parts, queries, length] = lists.shape;
         // `launch` rejects an input that overlaps the workspace. The lists of a chunk are stored in the
         // workspace, so they are bound with a length of 0.
-        let caller_item_count = match input {
+        let caller_slot_count = match input {
             MergeInput::Lists(_) => parts * length * queries,
             MergeInput::Chunk(..) => 0,
         };
-        let (ids, id_type) = launch.bind_integers(BufferName::Ids, &lists.ids, caller_item_count)?;
+        let (ids, id_type) = launch.bind_integers(BufferName::Ids, &lists.ids, caller_slot_count)?;
         let offsets = match &lists.id_map {
             IdMap::Offsets(offsets) => Some(launch.bind_scalar(BufferName::IdOffsets, offsets, parts)?),
             IdMap::Table(_) => None,
@@ -227,7 +228,7 @@ impl<'i, K: Key> DeviceMerge<'_, 'i, K> {
         let join_params = JoinParams {
             prior_keys: keys_out.address,
             prior_ids: ids_out.address,
-            keys: launch.bind_input(BufferName::Keys, &lists.keys, caller_item_count)?,
+            keys: launch.bind_input(BufferName::Keys, &lists.keys, caller_slot_count)?,
             ids,
             empty_id: lists.empty_id as i64,
             table: table.address,
@@ -336,7 +337,9 @@ impl<'i, K: Key> Adding<'_, 'i, '_, K, DeviceMemory> {
         Ok((merge, length))
     }
 
-    /// Returns a plan whose kernels and workspace suffice whether or not this chunk is the first.
+    /// Returns a plan whose kernels and workspace suffice whether or not this chunk is the first. The first
+    /// chunk has no earlier results to join, so its final selection has shorter rows and may use other
+    /// kernels.
     fn job_plan(&self, gpu: &Gpu, contract: Contract) -> Result<JobPlan<'i, K>, Error> {
         let plan_for = |prior_len| {
             let (merge, _) = self.device_merge(gpu, contract, prior_len)?;

@@ -1,8 +1,8 @@
 //! Merging in host memory.
 //!
 //! A [`Merging`] call starts from the caller's lists. An [`Adding`] call first selects the best items of its
-//! chunk, which gives one list per query. It must also keep the accumulator's earlier results, of which each
-//! query has `prior_len`.
+//! chunk, which gives one list per query. The accumulator's earlier results compete with that list. Each
+//! query has `prior_len` slots of them, which is either 0 or `k`.
 //!
 //! For each query, the earlier results (if any) and the lists are concatenated into a *joined row*. A
 //! selection then picks the best `k` slots of each joined row. Where possible, an `Adding` call takes the
@@ -90,8 +90,9 @@ impl_host_job! {
     ///
     /// # Errors
     ///
-    /// Returns [`Error::NotRows`], [`Error::OutOfBounds`] for an invalid id or a wrong number of rows, or an
-    /// error of [`Request::run`](crate::Request::run). No output is written in that case.
+    /// Returns [`Error::NotRows`], [`Error::MixedIds`], [`Error::OutOfBounds`] for an invalid id or a wrong
+    /// number of rows, or an error of [`Request::run`](crate::Request::run). No output is written in that
+    /// case.
     fn run;
 }
 
@@ -120,7 +121,8 @@ impl<K: Key> Adding<'_, '_, '_, K, HostMemory> {
         let mut columns = try_filled_vec(0, params.queries * k)?;
         chunk.with_selection_call(params, length, &mut keys, &mut columns, |call| engine.run(call, &spec))?;
 
-        // Combine them with the earlier results, by a two-way merge if possible.
+        // Combine them with the earlier results, by a two-way merge if possible. That merge needs both lists
+        // sorted by key, prefers the earlier of two equal keys, and cannot compare magnitudes.
         let outputs = &mut accumulator.outputs;
         let can_try_two_way_merge =
             prior_len > 0 && !keys.is_empty() && spec.contract == Contract::DEFAULT && !params.by_magnitude;
@@ -173,7 +175,7 @@ impl<K: Key> AccumulatorChunk<'_, K, HostMemory> {
         let k = params.k.min(length);
         let call = self.selection_call(params, k, &mut *keys_out, &mut *columns_out);
         let dimensions = [params.queries, length];
-        let Some(ids) = self.ids.filter(|ids| k > 0 && ids.has_empty_slots(dimensions)) else {
+        let Some(ids) = self.ids.filter(|ids| k > 0 && ids.has_empty_columns(dimensions)) else {
             return use_call(call);
         };
         // Validate the rows of the caller's mask before `build_id_mask` reads them.
@@ -249,8 +251,8 @@ fn join_and_select<K: Key>(
         let (part_start, offset) = (part * queries * length, id_map.offset(part));
         // The bitwise OR of a part's ids is fast to compute, and usually saves checking them one by one. An
         // empty slot's id has all bits set, so it makes the OR equal to `empty_id`. If the OR is not
-        // negative, it is also an upper bound of the ids, and can show that adding the offset does not
-        // overflow.
+        // negative, it is also an upper bound of the ids. If the offset can be added to that bound without
+        // overflow, it can be added to every id.
         let id_bits = lists.ids.bitwise_or(part_start..part_start + queries * length);
         let has_no_empty_slot = id_bits >= 0 && id_bits != lists.empty_id;
         if matches!(id_map, IdMap::Offsets(_))
@@ -302,6 +304,7 @@ fn join_and_select<K: Key>(
     // The selection has written slot indices to the id output. Replace each of them with the slot's id.
     for (query, row) in outputs.ids.chunks_mut(params.k).take(queries).enumerate() {
         let prior_ids = &prior_ids[query * prior_len..][..prior_len];
+        // The selection pads a short row with the index −1, which equals `NO_ID` and so can stay.
         for entry in row.iter_mut().take_while(|entry| **entry != NO_ID) {
             // Look up the slot both as an earlier result and as a list item, because a branch between the two
             // would often be mispredicted. The lookup that does not apply has its index clamped, and its

@@ -1,5 +1,6 @@
 //! [`Lists`], which holds the top-k results of several parts, and the call that merges them. A *part* is a
-//! piece of the data that has had its own top-k, such as a shard. `host` and `device` run the call.
+//! piece of the data that has had its own top-k, such as a shard. The modules `host` and `device` run the
+//! call.
 
 use super::{MergeOutputs, MergeParams, checked_id};
 use crate::args::{ArgSource, IntView, Integer, LoweredArg, OffsetArg};
@@ -27,7 +28,8 @@ pub struct Lists<'i, K: Key, M: Memory> {
 pub(super) enum IdMap<'i, M: Memory> {
     /// Each part has an offset, which is added to its ids.
     Offsets(LoweredArg<'i, M>),
-    /// The ids are column indices into a table, which has a row of output ids for each query.
+    /// The lists come from a chunk that has its own ids. Their ids are column indices in that chunk, and this
+    /// table gives the output id of each column.
     Table(IdRows<'i, M>),
 }
 
@@ -52,7 +54,8 @@ impl IdMap<'_, HostMemory> {
 }
 
 impl<'i, K: Key, M: Memory> Lists<'i, K, M> {
-    /// Wraps keys and ids of shape `[parts, queries, length]`.
+    /// Wraps keys and ids of shape `[parts, queries, length]`, where `length` is the number of slots in one
+    /// list.
     ///
     /// This is the layout that you get by concatenating the outputs of one top-k call per part.
     ///
@@ -168,6 +171,7 @@ impl<'o, K: Key, M: Memory> Merging<'_, 'o, K, M> {
             // Reject only an offset that is too large. A negative offset can still give valid ids.
             ArgSource::Immediate(offset) => checked_id(offset.max(0)).map(drop),
             ArgSource::Deferred(offset) => {
+                // All parts share one offset, which is not read if there are no parts.
                 check_buffer_len(BufferName::IdOffsets, u128::from(*parts > 0), offset.len())
             }
             ArgSource::Sequence(offsets) => {

@@ -29,6 +29,7 @@ pub(super) fn try_merge_sorted<K: Key>(
     let (ids, new_len) = (&mut ids[..queries * k], new_keys.len() / queries);
     // The OR of the ids has its sign bit set if any id is negative.
     let has_negative = |ids: &[i64]| ids.iter().fold(0, |bits, id| bits | id) < 0;
+    // Unlike `all`, the fold has no early exit, and so no branch for each key.
     let is_sorted = |row: &[K::Ordered]| {
         row.array_windows().fold(true, |is_sorted, &[key, next]| is_sorted & (rank(key) >= rank(next)))
     };
@@ -43,6 +44,8 @@ pub(super) fn try_merge_sorted<K: Key>(
         let (mut prior_index, mut new_index) = (0, 0);
         for item in &mut merged {
             // Read from both lists, because a branch on the source of each item would often be mispredicted.
+            // Only the index into the new list needs clamping, because there are `k` earlier results and only
+            // `k` iterations.
             let clamped_index = new_index.min(new_len - 1);
             let is_new = (new_index < new_len) & (rank(new_keys[clamped_index]) > rank(keys[prior_index]));
             *item = (

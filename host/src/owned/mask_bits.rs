@@ -37,6 +37,7 @@ use crate::validate::checked_segment_size;
 /// cannot be checked, and keys beyond the end of the row are treated as masked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MaskBits {
+    /// The rows, one after the other. Shorter rows are padded with zeros to the length of the longest.
     words: Vec<u32>,
     /// For each row, the number of keys that it was built for.
     lengths: Vec<usize>,

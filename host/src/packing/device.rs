@@ -1,7 +1,7 @@
 //! Packed output in device memory. Each [length class](super#cost) takes three steps:
 //!
-//! 1. The *list* kernel writes the offsets of the packed rows, and a list of the class's segments. Each entry
-//!    of the list is a *slot*.
+//! 1. The *list* kernel writes the offsets of the packed rows, and a list of the class's segments that
+//!    yield items. Each entry of the list is a *slot*.
 //! 2. A selection from the listed segments writes their indices to the workspace.
 //! 3. The *pack* kernel writes the selected keys and indices to the packed rows.
 //!
@@ -27,8 +27,8 @@ use cluster_topk_abi::plan::KernelName;
 
 impl_composite_job!(['o, K: Key] Packing<'_, 'o, K, DeviceMemory>: 'o);
 
-/// The selection of one length class, and the parameters of its list and pack kernels. The fields that are
-/// the same for all classes are not filled in yet.
+/// The selection of one length class, and the parameters of its list and pack kernels. `enqueue` later fills
+/// in `threads_log2` and the fields that are the same for all classes.
 type LengthClassPlan<'i, K> = (Call<'i, 'static, K, DeviceMemory>, PackParams);
 
 impl<'i, K: Key> Packing<'i, '_, K, DeviceMemory> {
@@ -108,7 +108,8 @@ impl<'i, K: Key> Packing<'i, '_, K, DeviceMemory> {
             // SAFETY: the kernel takes one block per segment. `validate` has checked the lengths of the
             // offsets and the mask, and `counts` has one element per segment.
             unsafe { launch.launch(call.num_segments, block_shape, &CountItemsParams { call, counts }) }?;
-            // The later kernels use each segment's count as its `k`.
+            // The later kernels use each segment's count as its `k`. The count kernel has already applied the
+            // call's `k`, so the counts need no upper bound.
             let max_count = i64::MAX;
             call.k = ScalarSource::deferred_sequence(
                 counts,
@@ -170,6 +171,7 @@ fn plan_length_classes<'i, K: Key>(
         let [begins, ends] = [(); 2].map(|()| scratch.allocate::<u64>(slots));
         let [ks, segment_indices, selected] =
             [slots, slots, slots * pitch].map(|count| scratch.allocate::<u32>(count));
+        // The selection reads the listed segments as *windows*, each with its own begin and end offset.
         let windows = Segments::windows(whole_call.keys, begins.view(), ends.view()).max_length(max_len);
         let k = DeferredSequence::new(ks.view()).bounds(0..=pitch).lower();
         let mask_rows = whole_call.eligibility.mask.map(|_| scratch.allocate::<i64>(slots));

@@ -54,8 +54,8 @@ impl<K: Key> Packing<'_, '_, K, HostMemory> {
             let mut ends = try_filled_vec(0, count)?;
             let mut ks = try_filled_vec(0, count)?;
             for (i, (segment, _)) in class_segments().enumerate() {
-                // `start` counts elements of the buffer, but a window counts keys, which are `stride`
-                // elements apart.
+                // `start` counts elements of the buffer, but the offsets that `Segments::windows` takes count
+                // keys, which are `stride` elements apart.
                 let begin = segment.start / stride;
                 (begins[i], ends[i], ks[i]) = (begin, begin + segment.len, segment.k);
             }

@@ -25,9 +25,9 @@
 //! of the previous class. Each class gets its own selection. This limits the intermediate buffers to eight
 //! slots per key and per segment.
 //!
-//! A GPU needs three or more launches for each class, up to the segments'
-//! [`max_length`](crate::Segments::max_length). It also needs the workspace of the selections, plus up to 32
-//! bytes per key and 56 bytes per segment.
+//! A GPU needs three or more launches for each class. The host cannot see which classes are empty, so it runs
+//! all classes up to the segments' [`max_length`](crate::Segments::max_length). A GPU also needs the
+//! workspace of the selections, plus up to 32 bytes per key and 56 bytes per segment.
 
 #[cfg(feature = "gpu")]
 mod device;
@@ -128,7 +128,8 @@ impl<'i, 'o, K: Key, M: Memory> Packing<'i, 'o, K, M> {
         self
     }
 
-    /// Writes indices into the whole key buffer, instead of indices relative to each segment.
+    /// Makes the output indices relative to the start of the key buffer, instead of the start of each
+    /// segment.
     pub fn global_indices(self) -> Self {
         Self { has_global_indices: true, ..self }
     }
@@ -181,6 +182,7 @@ impl PackingShape {
     /// of the previous one. No class extends beyond `max_len`. For example, a mean of 10 and a `max_len` of
     /// 1,000 give `1..=80`, `81..=640` and `641..=1000`. Empty segments belong to no class.
     fn length_classes(self) -> impl Iterator<Item = RangeInclusive<usize>> {
+        // A class starts right after `previous_end`, and ends at eight times `base_len`.
         let class_after = move |previous_end: usize, base_len: usize| {
             previous_end + 1..=base_len.saturating_mul(8).min(self.max_len)
         };

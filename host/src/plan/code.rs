@@ -3,7 +3,7 @@
 use crate::error::Fallback;
 use core::fmt;
 
-/// The form in which a kernel is loaded.
+/// Whether a kernel is loaded as precompiled machine code or as PTX.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum KernelCode {
@@ -12,7 +12,7 @@ pub enum KernelCode {
         /// The architecture for which the cubin was compiled, such as `sm_90`.
         arch: &'static str,
     },
-    /// PTX, which the driver JIT-compiles when the kernel is first used.
+    /// PTX, which the driver JIT-compiles when the kernel is first used. The field says why no cubin is used.
     Ptx(Fallback),
 }
 

@@ -3,7 +3,8 @@
 use cluster_topk_abi::plan::{Choice, Variant};
 use core::fmt;
 
-/// The chosen variant of the selection kernel and the runner-up, each with its estimated time in nanoseconds.
+/// The chosen variant of the selection kernel and the best of the other variants, each with its estimated
+/// time in nanoseconds. If a tuning table made the choice, the other variant may have the lower estimate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Estimates {
     chosen: (Variant, u64),

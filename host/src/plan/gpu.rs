@@ -15,16 +15,18 @@ pub struct GpuPlan {
     /// The chosen backend.
     #[cfg_attr(feature = "serde", serde(serialize_with = "super::serialize::text"))]
     pub backend: Backend,
-    /// Why this launch was chosen: by the planner's estimate, by a tuner's measurement, or because a backend
-    /// is forced.
+    /// Why this launch was chosen: for example by the planner's estimate, by a tuner's measurement, by a
+    /// fixed rule, or because a backend is forced.
     ///
-    /// The printed plan also shows the estimated times of this launch and of the runner-up. The estimates are
-    /// fitted to an H200. They do not include copies through the workspace, or a job's own kernels, such as
-    /// the sampling kernel.
+    /// Unless a fixed rule chose the launch, the printed plan also shows the estimated times of this launch
+    /// and of the runner-up. The estimates are fitted to an H200. They do not include copies through the
+    /// workspace, or a job's own kernels, such as the sampling kernel.
     pub why: &'static str,
-    /// The group of threads that works on one segment.
+    /// A description of the *worker*: the threads that work on one segment, such as a warp or a cluster.
     pub worker: &'static str,
-    /// The name of the selection kernel.
+    /// The name of the selection kernel, or of the job's own kernel if the job runs no selection. If short
+    /// rows have a separate kernel, the plan describes that kernel, and lists the one for long rows in
+    /// [`further_kernels`](Self::further_kernels).
     pub kernel: &'static str,
     /// The maximum number of keys that one worker holds on chip.
     pub keys_per_worker: u64,
@@ -66,7 +68,8 @@ pub struct GpuPlan {
     /// Whether `wanted_workspace` would be used to transpose the keys into contiguous rows.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(crate) wants_copy: bool,
-    /// The planner's time estimates, or `None` if the planner did not choose this launch.
+    /// The planner's time estimates, which a tuned or forced launch has too. It is `None` for kernels that
+    /// the cost model does not cover, such as the column kernel or a job's own kernel.
     #[cfg_attr(feature = "serde", serde(skip))]
     pub(crate) estimates: Option<Estimates>,
     /// The engine's limit on the number of blocks of a grid-wide kernel, whose blocks wait for each other. It

@@ -90,7 +90,8 @@ fn parse_entry(value: &Value) -> Result<TableEntry, String> {
 ///
 /// A class of that version covered both paths of the serving kernel, and the entry does not record which path
 /// was timed. We assume the path that the `tune` command of that version timed: the fast path for the calls
-/// of a sparse-attention indexer, and the general path for all other calls.
+/// of a sparse-attention indexer (unsorted, with lengths in device memory), and the general path for all
+/// other calls.
 fn parse_entry_v1(value: &Value) -> Result<TableEntry, String> {
     let mut scope = parse_scope(value, "general".into())?;
     let class = &mut scope.class;

@@ -27,10 +27,15 @@
 //!
 //! # Classes
 //!
-//! Two calls are in the same class if they have the same key size, output order, kinds of options, and path
-//! through the serving kernel. Their number of rows, row length and `k` must also fall between the same
-//! consecutive powers of two. [`SortedByIndex`](crate::requirement::SortedByIndex) counts as a separate
-//! output order, so tune with the same environment that will make the real calls.
+//! Two calls are in the same class if they have the same key size, output order, kinds of options, kind of
+//! lengths (known to the host, in device memory, or ragged), and [path](crate::plan::KernelPath) through the
+//! serving kernel. Their number of rows, row length and `k` must also fall between the same consecutive
+//! powers of two. The row length is the maximum length, or the mean for ragged segments.
+//! [`SortedByIndex`](crate::requirement::SortedByIndex) counts as a separate output order, so tune with the
+//! same environment that will make the real calls.
+//!
+//! As an exception, the row length is ignored if the lengths are in device memory, the segments are not
+//! ragged, and no row can be longer than `k`, for `k` up to 4,096.
 //!
 //! A launch can only win if it is also no slower than the planner's choice at the ends of the class's ranges.
 //! If no launch wins, the planner keeps choosing for that class.

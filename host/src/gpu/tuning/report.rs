@@ -66,8 +66,8 @@ impl Trial {
         if let Outcome::Timed(rounds) = self.outcome { Some(rounds) } else { None }
     }
 
-    /// Returns whether this launch beat the times of the planner's choice by the required margin in both
-    /// rounds.
+    /// Returns whether this launch took less than [`MAX_WINNING_TIME_RATIO`] of the time of the planner's
+    /// choice in both rounds.
     fn beats(&self, planned_times: [f64; 2]) -> bool {
         self.round_times().is_some_and(|[first, second]| {
             first < MAX_WINNING_TIME_RATIO * planned_times[0]
@@ -77,9 +77,11 @@ impl Trial {
 }
 
 impl Report {
-    /// Returns all trials, starting with the planner's choice and then in order of estimated time.
+    /// Returns all trials, starting with the planner's choice and then in order of estimated time. If tuning
+    /// was resumed, the earlier winner comes second.
     ///
-    /// The list is empty if the request selects no items.
+    /// The list is empty if the request selects no items, or if it uses the column kernel, which is not
+    /// tuned.
     #[must_use]
     pub fn trials(&self) -> &[Trial] {
         &self.trials
@@ -95,7 +97,8 @@ impl Report {
     ///
     /// This is the fastest launch that beat the planner's choice by at least 3% in both rounds and has no
     /// [objection](Trial::objection). If there is no such launch, it is the planner's choice. If the
-    /// planner's choice gave a wrong result, it is the fastest launch with a correct result.
+    /// planner's choice gave a wrong result, it is the fastest launch with a correct result. Returns `None`
+    /// if no launch gave a correct result.
     #[must_use]
     pub fn winner(&self) -> Option<&Trial> {
         let planned = self.planned()?;
@@ -135,7 +138,8 @@ impl Report {
     /// launch cannot win if it was slower than the planner's choice, gave a wrong result, or failed on either
     /// input, even if it was not tried on the other input.
     ///
-    /// Returns `None` if the two requests differ in their class or in the planner's choice.
+    /// Returns `None` if the two requests differ in their class or in the planner's choice, or if a report
+    /// has no trials.
     #[must_use]
     pub fn and(&self, other: &Self) -> Option<Self> {
         if self.scope != other.scope || self.planned()?.name != other.planned()?.name {

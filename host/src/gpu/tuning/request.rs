@@ -31,7 +31,7 @@ impl<'i, K: Key, S: Argument<'i, DeviceMemory>, O> Request<'i, '_, K, DeviceMemo
         self.tune_within(env, Duration::from_secs(30))
     }
 
-    /// Times every launch that supports this request, and reports which one is fastest.
+    /// Times the launches that support this request, and reports which one is fastest.
     ///
     /// The launches are timed as CUDA graph replays, on the request's own keys and lengths. The winner then
     /// runs once more, so the outputs hold the result. This method blocks until it is done. The GPU should be
@@ -42,9 +42,11 @@ impl<'i, K: Key, S: Argument<'i, DeviceMemory>, O> Request<'i, '_, K, DeviceMemo
     ///
     /// # Procedure
     ///
-    /// The planner's choice is timed first, followed by the other launches in order of estimated time. No new
-    /// launch is started after `limit` has expired. If the engine's table has an entry whose tuning ran out
-    /// of time, tuning resumes with that entry's winner and the launches that were not tried.
+    /// The planner's choice is timed first, followed by the other launches in order of estimated time.
+    /// Launches that need extra kernels for the request's options may be skipped if they are expected to be
+    /// much slower. No new launch is started after `limit` has expired, unless none has given a correct
+    /// result yet. If the engine's table has an entry whose tuning ran out of time, tuning resumes with that
+    /// entry's winner and the launches that were not tried.
     ///
     /// The host verifies that each launch returns a valid top-k, and reports and drops any launch that does
     /// not. For requests with more than 2^24 keys or 2^18 items, it only verifies evenly spaced segments. The
@@ -94,7 +96,7 @@ impl<'i, K: Key, S: Argument<'i, DeviceMemory>, O> Request<'i, '_, K, DeviceMemo
     /// request.
     ///
     /// The entry must come from the same GPU model and kernel build, and its tuning must not have run out of
-    /// time.
+    /// time. A request that uses the column kernel has nothing to tune, and always counts as tuned.
     ///
     /// # Errors
     ///
@@ -122,7 +124,7 @@ impl<'i, K: Key, S: Argument<'i, DeviceMemory>, O> Request<'i, '_, K, DeviceMemo
     }
 
     /// Returns the variants that the tuner would try, starting with the planner's choice. Each can be passed
-    /// to [`Gpu::with_variant`].
+    /// to [`Gpu::with_variant`]. The list is empty if the request uses the column kernel.
     #[doc(hidden)]
     pub fn variants<R, A, D, B>(&self, env: &Env<Gpu, R, A, D, B>) -> Result<Vec<Variant>, Error>
     where

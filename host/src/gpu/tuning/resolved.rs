@@ -58,7 +58,8 @@ pub struct TuningStatus {
     pub verdict: String,
     /// Whether the call follows an entry of the table. That entry may leave the choice to the planner.
     pub is_followed: bool,
-    /// Whether the class has an entry from this GPU and kernel build, for which all variants were tried.
+    /// Whether the class has an entry from this GPU and kernel build, for which all variants were tried. It
+    /// is also true for a call that uses the column kernel, which has nothing to tune.
     pub is_finished: bool,
     /// The variants with which tuning should resume, if it ran out of time for this class. These are the
     /// winner so far, if any, and then the untried variants.
@@ -125,8 +126,8 @@ impl ResolvedEntry {
     fn advice_for(&self, planner: &Planner) -> TableAdvice {
         match self.advice {
             _ if self.sm_count != u64::from(planner.limits.sm_count) => OTHER_GPU,
-            // This family's blocks cooperate across the grid. It was timed with some number of blocks, and
-            // the engine's limit on cooperative kernels may now allow fewer.
+            // The blocks of this family cooperate across the grid. The entry does not record with how many
+            // blocks the variant was timed, and the engine's limit on cooperative kernels may allow fewer.
             TableAdvice::UseVariant(Variant { family: Family::SampledCooperative, .. })
                 if planner.limits.max_grid_kernel_blocks.is_some() =>
             {
@@ -136,6 +137,8 @@ impl ResolvedEntry {
         }
     }
 
+    /// Returns whether an engine with the limits of `planner` can follow this entry. The entry's variant may
+    /// still be unsuitable for a particular call.
     fn applies_to(&self, planner: &Planner) -> bool {
         !matches!(self.advice_for(planner), TableAdvice::Ignored(_))
     }

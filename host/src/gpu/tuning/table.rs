@@ -44,7 +44,8 @@ impl Table {
     /// kernel build.
     ///
     /// If the winner is the planner's own choice, the entry lets the planner decide for each call in the
-    /// class. However, an earlier winner is kept if the time ran out before it could be tried again.
+    /// class. However, if the time ran out before the old entry's winner could be tried again, that winner is
+    /// kept instead.
     ///
     /// A report is ignored if it has no winner, or if it was made with a forced backend.
     pub fn insert(&mut self, report: &Report) {

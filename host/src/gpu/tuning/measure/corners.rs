@@ -58,8 +58,9 @@ pub(super) fn check_class_corners(
     Ok(())
 }
 
-/// Times each variant at one corner, and returns the objection to it, if any. Returns an error if the
-/// planner's choice cannot be timed at that corner.
+/// Times `variants` at one corner, and returns the objection to each, if any. Returns an error if the
+/// planner's choice cannot be timed at that corner, or if a variant fails in a way that
+/// [`objection_from_error`] does not accept.
 fn objections_at(
     tournament: &Tournament<'_>,
     sample: &InputSample,
@@ -80,7 +81,8 @@ fn objections_at(
     };
     let planner_time = time_variant(planner_choice.variant)?;
     let objection_to = |&variant: &Variant| {
-        // If the table's variant does not support a call, that call gets the planner's choice.
+        // A variant that does not support the corner cannot slow it down: if the variant wins, a call of this
+        // size still gets the planner's choice.
         let uses_planner_choice = variant == planner_choice.variant
             || gpu.planner.plan_variant(variant, &corner_plan.problem, spec.backend).is_none();
         if uses_planner_choice {

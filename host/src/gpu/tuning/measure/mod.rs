@@ -38,7 +38,7 @@ const EMPTY_REPORT: Report =
 
 impl Gpu {
     /// Returns the planner's choice for a call, followed by all other variants that support the call and need
-    /// at most `workspace_limit` bytes of workspace. Those are sorted by their estimated time.
+    /// at most `workspace_limit` bytes of workspace. The other variants are sorted by their estimated time.
     fn ranked_choices(
         &self,
         call: DeviceCall,
@@ -112,6 +112,9 @@ impl Gpu {
 
     /// Tunes a call, and then runs it with the winner. If `variant_names` is given, only those variants
     /// compete with the planner's choice, and they are tried in the given order.
+    ///
+    /// A call that has no output elements, or that uses the column kernel, is only run, and its report has no
+    /// trials.
     #[allow(unsafe_code, reason = "the tuner launches kernels on raw device addresses")]
     pub(crate) fn tune<K: Key>(
         &self,
@@ -127,13 +130,15 @@ impl Gpu {
             return Ok(EMPTY_REPORT);
         }
         self.make_current()?;
-        // The tuner allocates its own workspace. The caller's workspace only limits the size of that one.
+        // The tuner allocates its own workspace. If the caller gave a workspace, only its size is used, as
+        // the limit on what a variant may need.
         let workspace_limit =
             planned.call.workspace.take().map_or(u64::MAX, |workspace| workspace.len as u64);
         call.workspace = None;
         let mut streams = StreamOrder::new(&self.stream, LaunchMode::Eager);
         acquire_buffers(&mut call, &mut planned.call, &mut streams)?;
-        // Lower the call only to check its addresses, before the tuner uses any of them.
+        // Building the kernel parameters checks the buffers' addresses. Do that before the tuner uses any of
+        // them, and discard the parameters.
         let workspace_bytes = 0;
         LoweredCall::new(&planned, workspace_bytes)?;
         streams.wait_for_owners()?;

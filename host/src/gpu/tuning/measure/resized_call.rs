@@ -82,7 +82,8 @@ impl ResizedCall {
 
 impl ResizedCallBuilder<'_> {
     /// Replaces the layout of the segments, and sets the length of the key buffer. Returns the total number
-    /// of keys in the segments, as do the `replace_…` methods that it calls.
+    /// of keys in the segments. The method for each layout, from `replace_rows` to `replace_windows`, does
+    /// the same.
     fn replace_segments(&mut self) -> Result<u64, Error> {
         match self.call.segments {
             DeviceSegmentLayout::Rows { .. } if self.original.transposes() => {
@@ -118,7 +119,8 @@ impl ResizedCallBuilder<'_> {
         Ok(lengths.iter().sum())
     }
 
-    /// Lays the rows out as the columns of a matrix, so that the new call is transposed like the original.
+    /// Lays the rows out as the columns of a matrix, so that the new call must transpose its keys before the
+    /// selection, as the original does.
     fn replace_interleaved_rows(&mut self) -> u64 {
         let len = self.max_len as i128;
         let size = DeviceScalar { source: DeviceScalarSource::Immediate(len), lo: 0, hi: len };
@@ -128,6 +130,8 @@ impl ResizedCallBuilder<'_> {
         self.call.keys.len as u64
     }
 
+    /// Lays the segments out along the middle axis of an array of shape `[outer, max_len, inner]`, where
+    /// `inner` is the same as in the original call. This may change `self.rows`.
     fn replace_axis(&mut self, element_stride: usize) -> u64 {
         // The number of rows must be a multiple of `inner`. The original number of rows is such a multiple,
         // so rounding towards it keeps the call within the class.
@@ -160,6 +164,8 @@ impl ResizedCallBuilder<'_> {
         Ok(total_keys)
     }
 
+    /// Lays out *windows*, which are segments that each have their own begin and end offset. The new windows
+    /// follow each other without gaps.
     fn replace_windows(&mut self) -> Result<u64, Error> {
         let offsets =
             prefix_sums(&self.scaled_lengths(self.max_len as u64, self.original.shape.max_segment_size));
@@ -282,8 +288,8 @@ impl ResizedCallBuilder<'_> {
         Ok(DeviceScalar { source, lo: 0, hi: max_value as i128 })
     }
 
-    /// Uploads `values` with the integer type of `original`. Returns `None` if the original call has no such
-    /// array.
+    /// Uploads `values` as the replacement for `original`, an optional integer array of the original call.
+    /// The new array has the same element type. Returns `None` if `original` is `None`.
     fn sequence_like(
         &mut self,
         original: Option<IntRegion>,

@@ -18,9 +18,10 @@ use std::rc::Rc;
 /// The time that one launch of a graph should take. A graph repeats the call until it takes about this long,
 /// so that the overhead of launching the graph is small in comparison.
 const TARGET_GRAPH_TIME_NS: u64 = 200_000;
-/// The maximum number of calls in a graph. The number is then rounded up, so that the graph reads each copy
-/// of the keys equally often.
-const MAX_CALLS_PER_GRAPH: u64 = 20;
+/// The limit on the number of calls that a graph gets in order to reach [`TARGET_GRAPH_TIME_NS`]. A graph can
+/// still have more, because the number is then rounded up to a multiple of the number of key copies, so that
+/// each copy is read equally often.
+const MAX_TARGET_CALL_COUNT: u64 = 20;
 /// The number of graph launches in one measurement, which reports their median time.
 const TIMED_LAUNCHES: usize = 5;
 
@@ -34,7 +35,8 @@ pub(super) struct VariantRunner<'t> {
     workspace: Rc<TunerWorkspace>,
 }
 
-/// A workspace of the tuner. Each [`TimingGraph`] keeps the workspace that it was captured with alive.
+/// A workspace of the tuner. It is reference-counted, because a [`TimingGraph`] still needs its workspace
+/// after the runner has moved on to a larger one.
 struct TunerWorkspace {
     region: Region,
     _memory: TunerMemory,
@@ -69,7 +71,8 @@ impl<'t> VariantRunner<'t> {
         unsafe { self.enqueue(&planned, self.gpu.stream.cu_stream()) }
     }
 
-    /// Enqueues a call on the engine's stream as it was planned.
+    /// Enqueues a call on the engine's stream with the kernels that `planned` already names, and with the
+    /// runner's own workspace.
     ///
     /// # Safety
     ///
@@ -101,7 +104,7 @@ impl<'t> VariantRunner<'t> {
     {
         let mut planned = self.prepare(variant, *trial_call.call())?;
         let target_count =
-            (TARGET_GRAPH_TIME_NS / estimated_call_ns.max(1)).clamp(1, MAX_CALLS_PER_GRAPH) as usize;
+            (TARGET_GRAPH_TIME_NS / estimated_call_ns.max(1)).clamp(1, MAX_TARGET_CALL_COUNT) as usize;
         let call_count = target_count.next_multiple_of(trial_call.key_addresses().len());
         let graph = Graph::capture(|stream| {
             for &key_address in trial_call.key_addresses().iter().cycle().take(call_count) {

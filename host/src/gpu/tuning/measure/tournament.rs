@@ -27,7 +27,9 @@ pub(super) struct Tournament<'c> {
     pub(super) entrants: &'c [Choice],
     /// The size of the caller's workspace in bytes, or `u64::MAX` if the caller gave none.
     pub(super) workspace_limit: u64,
-    /// The time after which no further entrant is started, provided that one has given a correct result.
+    /// The time budget for both rounds of timing. Once it is used up or reserved for the second round, no
+    /// further entrant is started, provided that one has given a correct result. The corners of the class are
+    /// timed afterwards, outside this budget.
     pub(super) time_limit: Duration,
 }
 
@@ -60,8 +62,8 @@ impl Tournament<'_> {
         Ok(report)
     }
 
-    /// Verifies and times the entrants on the caller's inputs. Returns a trial for each entrant, and a sample
-    /// of the inputs.
+    /// Verifies and times the entrants on the caller's inputs. Each correct entrant is timed twice, in two
+    /// *rounds* over all entrants. Returns a trial for each entrant, and a sample of the inputs.
     ///
     /// # Safety
     ///
@@ -102,7 +104,8 @@ impl Tournament<'_> {
                     trials[i].outcome = Outcome::Wrong;
                     runner.clear_counters()?;
                 }
-                // These errors are fatal only for entrant 0, which is the planner's choice.
+                // An entrant that cannot be compiled or runs out of memory just drops out, unless it is
+                // entrant 0, the planner's choice.
                 Err(error) if i > 0 && (error.is_jit_error() || error.is_out_of_memory()) => {
                     trials[i].outcome = Outcome::Failed(error.to_string());
                 }

@@ -3,7 +3,7 @@
 //! It writes to the tuner's own output buffers. A faulty launch therefore cannot corrupt the caller's
 //! outputs, and the tuner can reset the outputs to detect a launch that writes too little. The call also has
 //! several copies of the keys. Timed launches cycle through them, so that they do not find the keys in the L2
-//! cache.
+//! cache, unless the input is small.
 #![allow(unsafe_code, reason = "memsets and copies take raw device addresses")]
 
 use super::scratch::TunerMemory;
@@ -34,7 +34,8 @@ pub(super) struct TrialCall {
     output_memory: TunerMemory,
     /// The address of each copy of the keys, which may include the original buffer. It is never empty.
     key_addresses: Vec<u64>,
-    /// Owns the copies of the keys that the tuner has allocated, one per element.
+    /// Owns the copies of the keys that the tuner has allocated. Each has its own `TunerMemory`, so that some
+    /// of them can be freed if memory runs out.
     key_copies: Vec<TunerMemory>,
 }
 
@@ -89,9 +90,9 @@ impl TrialCall {
         &self.key_addresses
     }
 
-    /// Copies the key buffer often enough that cycling through the copies evicts each from the L2 cache.
-    /// `keys_read` is the number of keys that one launch reads. If the GPU runs out of memory, this method
-    /// succeeds with fewer copies.
+    /// Copies the key buffer often enough that cycling through the copies evicts each from the L2 cache, as
+    /// far as [`MAX_KEY_COPIES`] and [`MAX_TOTAL_COPY_BYTES`] allow. `keys_read` is the number of keys that
+    /// one launch reads. If the GPU runs out of memory, this method succeeds with fewer copies.
     pub(super) fn make_key_copies(&mut self, keys_read: u64) -> Result<(), Error> {
         let key_bytes = u64::from(self.call.key_type.width().bytes());
         let buffer_bytes = self.call.keys.len as u64 * key_bytes;

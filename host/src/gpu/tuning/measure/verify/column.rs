@@ -7,7 +7,7 @@ use crate::gpu::lower::{DeviceCall, DeviceShape, PayloadRegions, Region};
 use cluster_topk_abi::params::ValueKind;
 
 /// An output buffer that has one element per item, such as the keys or the indices. If the items are seen as
-/// the records of a table, each such buffer is one column.
+/// the records of a table, each such buffer is one column. The name has nothing to do with the column kernel.
 pub(super) struct OutputColumn {
     content: ColumnContent,
     /// The buffer, with its length in elements.
@@ -89,7 +89,8 @@ const fn low_bytes(bits: u128, bytes: usize) -> u128 {
     bits & (u128::MAX >> (128 - 8 * bytes))
 }
 
-/// Adds an item's element in the next column to the item's fingerprint, which is a hash that starts at 0.
+/// Hashes one more `element` into an item's fingerprint. To compute a fingerprint, start with 0, and add the
+/// item's element from each [`OutputColumn`] in turn.
 pub(super) const fn extend_fingerprint(fingerprint: u64, element: u128) -> u64 {
     const fn mix(fingerprint: u64, word: u64) -> u64 {
         // The factor is odd, so multiplying by it maps different words to different products.

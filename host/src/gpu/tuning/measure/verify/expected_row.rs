@@ -15,7 +15,8 @@ pub(super) struct ExpectedItem {
     pub(super) fingerprint: u64,
 }
 
-/// The k-th best key of a segment, and the numbers of keys that are better than it or tie with it.
+/// The k-th best key of a segment, and the numbers of keys that are better than it or tie with it. The ties
+/// include the k-th key itself. Keys that the call forces or excludes are not counted.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ExpectedKth {
     pub(super) ordered_key: u64,
@@ -32,9 +33,11 @@ pub(super) struct ExpectedRow {
     pub(super) kth: Option<ExpectedKth>,
     /// The sorted fingerprints of the items that the row must contain.
     required: Vec<u64>,
-    /// The sorted fingerprints of the ties with the k-th key, any of which may fill the remaining slots.
+    /// The sorted fingerprints of the ties with the k-th key, any of which may fill the remaining slots. If
+    /// the call has a tie-break, these are only the ties that it selects.
     optional: Vec<u64>,
-    /// The fingerprints with which the row must begin, in order. They belong to the forced items.
+    /// The fingerprints with which the row must begin, in order. They belong to the forced items. The prefix
+    /// is empty if the row is sorted by index.
     prefix: Vec<u64>,
     /// The required order of the items after the prefix.
     order: ExpectedOrder,

@@ -22,7 +22,8 @@ pub(super) struct InputReader<'m> {
     magnitude: Magnitude,
     keys: HostMirror<'m>,
     values: HostMirror<'m>,
-    /// The row lengths, or the ends of the windows.
+    /// The row lengths. If each segment has its own begin and end offset (`SegmentForm::Windows`), these are
+    /// the end offsets instead.
     sizes: ScalarMirror<'m>,
     /// The start of each segment, if the call gives it.
     offsets: ScalarMirror<'m>,
@@ -37,6 +38,7 @@ pub(super) struct InputReader<'m> {
 /// The location of one segment's keys, and the segment's own values of the call's arguments.
 pub(super) struct InputSegment {
     pub(super) range: SegmentRange,
+    /// The segment's `k`, clamped to its declared bounds and to the output pitch.
     pub(super) k: u32,
     /// The offset of the segment's row in the mask, in words. It is `None` if the segment is not masked.
     mask_offset: Option<u64>,
@@ -93,6 +95,7 @@ impl<'m> InputReader<'m> {
         Ok(InputSegment {
             range: self.segment_range(segment_index)?,
             k: sanitize::output_row_len(&self.params, self.ks.get(segment_index)?),
+            // The mask's address is 0 if the call has no mask.
             mask_offset: mask_offset.filter(|_| options.eligibility.mask != 0),
             index_offset: self.index_offsets.get(segment_index)?,
             page_row_offset: page_row_offset.unwrap_or(0),
@@ -149,10 +152,12 @@ impl<'m> InputReader<'m> {
         key: u64,
     ) -> Result<bool, Error> {
         let skipped_key = self.params.options.rewrite.skipped_key;
+        // 0 means that no key is skipped.
         if skipped_key != 0 && key == skipped_key {
             return Ok(false);
         }
         let Some(first_word) = segment.mask_offset else { return Ok(true) };
+        // Keys beyond the end of the mask row count as masked out.
         if index / 32 >= self.params.options.eligibility.words_per_row {
             return Ok(false);
         }
@@ -185,6 +190,7 @@ impl<'m> InputReader<'m> {
     pub(super) fn mapped_index(&mut self, segment: &InputSegment, index: u32) -> Result<i64, Error> {
         let table = self.params.options.index_map.pages;
         let shifted_index = segment.index_offset.wrapping_add(index.into());
+        // A page size of 0 means that the call has no page table.
         if table.page_size == 0 {
             return Ok(shifted_index);
         }

@@ -11,6 +11,7 @@ const ELEMENTS_PER_CHUNK: usize = 1 << 14;
 /// A host copy of a device buffer. Each chunk is fetched when one of its elements is first read.
 pub(super) struct HostMirror<'m> {
     memory: &'m dyn MemoryReader,
+    /// The device buffer, with its length in elements.
     region: Region,
     /// The size of an element in bytes, at most 16.
     element_bytes: usize,
@@ -67,6 +68,8 @@ impl<'m> ScalarMirror<'m> {
         Self { source, buffer: HostMirror::new(memory, region, source.element_type.bytes() as usize) }
     }
 
+    /// Returns the argument's value for `segment`, without clamping it to its bounds. The value is 0 if the
+    /// buffer has no element for the segment.
     pub(super) fn get(&mut self, segment: u64) -> Result<i64, Error> {
         let Some(address) = self.source.address_of(segment) else { return Ok(self.source.fallback_value()) };
         let index = (address - self.source.address) / u64::from(self.source.element_type.bytes());

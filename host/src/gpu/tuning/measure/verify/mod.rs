@@ -73,7 +73,8 @@ pub(super) struct Verifier {
 struct RowToVerify {
     /// The index of the segment.
     segment: u64,
-    /// The segment's `k`, which is the number of output slots that receive an item or padding.
+    /// The segment's `k`. The output slots up to `k` are checked, or those up to the pitch if the call pads
+    /// its rows that far.
     k: u32,
     expected: ExpectedRow,
 }
@@ -171,6 +172,7 @@ impl Verifier {
             let mut fingerprints = vec![0; row.expected.len];
             for (column, output) in self.columns.iter().zip(&mut outputs) {
                 let row_offset = axis.first_item_offset(row.segment, column.pitch);
+                // Along an inner axis, the slots of one row are `inner_size` elements apart.
                 let slot_offset = |slot: u64| row_offset + slot * u64::from(axis.inner_size.max(1));
                 for (fingerprint, slot) in fingerprints.iter_mut().zip(0..) {
                     *fingerprint = extend_fingerprint(*fingerprint, output.get(slot_offset(slot))?);
@@ -191,7 +193,8 @@ impl Verifier {
         Ok(true)
     }
 
-    /// Checks the outputs that hold one count per segment.
+    /// Checks the outputs that hold one count per segment. The counts of better keys and of ties are not
+    /// checked for a row that has no k-th key.
     fn accepts_counts(&self, memory: &dyn MemoryReader) -> Result<bool, Error> {
         let counts_match = |output: Option<Region>, expected_count: fn(&ExpectedRow) -> Option<usize>| {
             let Some(region) = output else { return Ok(true) };
@@ -230,8 +233,8 @@ fn segments_to_verify(call: &DeviceCall, shape: &DeviceShape) -> impl Iterator<I
     let segment_count = shape.num_segments;
     let key_count = segment_count.saturating_mul(shape.max_segment_size).min(call.keys.len as u64);
     let item_count = segment_count.saturating_mul(shape.max_k.min(shape.max_segment_size));
-    // The step is odd, so that the verified segments cover every position within a warp, a block or a
-    // cluster.
+    // A kernel may give several consecutive segments to one warp or block. The step is odd, because an even
+    // step could verify the same position in each such set, and never the others.
     let step = key_count.div_ceil(MAX_VERIFIED_KEYS).max(item_count.div_ceil(MAX_VERIFIED_ITEMS)) | 1;
     let last = segment_count.checked_sub(1);
     (0..last.unwrap_or(0)).step_by(step as usize).chain(last)
