@@ -9,7 +9,7 @@
 //! | folder | contents |
 //! | --- | --- |
 //! | `driver` | calls into the CUDA driver: embedded kernels, buffers, and the stream ordering that keeps buffers alive |
-//! | `lower` | pure functions that validate a call and compute its kernel parameters |
+//! | `lower` | validates a call, obtains the addresses of its buffers and computes its kernel parameters |
 //! | `launch` | turns the [planner's](cluster_topk_abi::plan) choice into a list of steps to prepare, enqueue or describe |
 //! | `tuning` | the autotuner, which verifies and times the launches for a call and stores the fastest in a table |
 //! | `interop` | support for host memory, the streams of other libraries, and multiple GPUs |
@@ -81,7 +81,8 @@ pub struct Gpu {
     tuning_table: Option<Arc<ResolvedTable>>,
     /// A variant that overrides the planner and the tuning table for every call that it supports.
     pinned_variant: Option<Variant>,
-    /// Persistent counters from [`with_counters`](Self::with_counters), which save some launches a memset.
+    /// Persistent counters from [`with_counters`](Self::with_counters), with which a divided launch needs no
+    /// memset.
     counters: Option<Counters>,
     kernel_cache: Arc<KernelCache>,
     /// Whether kernels use [programmatic dependent launch](Self::with_dependent_launches).

@@ -12,10 +12,11 @@ use cluster_topk_abi::plan::{Family, ServingMode, Variant};
 pub enum PlannerOverride {
     /// Use exactly this variant. It takes precedence over a tuning table's entry.
     Variant(Variant),
-    /// Use the fastest variant of this family, also for the selections within a compaction. Tuning tables are
-    /// ignored.
+    /// Use the fastest variant of this family, also for the selections within a compaction. Variants that
+    /// need no auxiliary launches are preferred. Tuning tables are ignored.
     Family(Family),
-    /// If the launch has clusters, use this cluster width.
+    /// If the launch has clusters, use this cluster width. A later [`Gpu::with_cluster_caps`] discards this
+    /// override.
     Width(u32),
     /// If the serving kernel is chosen, use this mode.
     ServingMode(ServingMode),

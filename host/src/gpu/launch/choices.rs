@@ -10,7 +10,7 @@ use cluster_topk_abi::selector::BackendOverride;
 use std::cell::RefCell;
 use std::ops::RangeInclusive;
 
-/// The number of cached decisions. A call with compaction uses up to three: one for the whole call, and one
+/// The number of cached decisions. Planning a compaction takes up to three: one for the whole call, and one
 /// for each inner call.
 ///
 /// `python/benches/gpu_overhead.py` times uncached calls by cycling through 40 shapes, so the capacity must
@@ -29,9 +29,11 @@ pub(super) struct VariantOverrides<'t> {
 pub(in crate::gpu) struct LaunchDecision {
     pub(in crate::gpu) choice: Choice,
     /// Whether the inner selection of a compaction must use the variant in `choice`, instead of being planned
-    /// on its own. This is true if a pinned or tuned variant differs from the planner's choice.
+    /// on its own. This is true if `choice` has a compaction, and its variant is a pinned or tuned one that
+    /// differs from the planner's choice.
     pub(super) overrides_inner_selection: bool,
-    /// Whether the tuning table's entry was used or ignored; `None` if there is no entry for the call.
+    /// Whether the tuning table's entry was used or ignored. It is `None` if there is no entry for the call,
+    /// or if the table was not consulted, as with a pinned variant or a forced backend.
     pub(in crate::gpu) table_advice: Option<TableAdvice>,
 }
 
@@ -143,7 +145,8 @@ impl PlanQuery {
         }
         let fallback = self.planner_choice(workspace_bytes)?;
         if fallback.variant == variant && fallback.preferred_workspace_bytes.is_none() {
-            // No variant fits the workspace, and the planner asks for this same variant.
+            // No variant fits the workspace, so the planner has returned its fastest one, which is the
+            // requested variant too. The request therefore does not count as ignored.
             return Ok(LaunchDecision {
                 choice: fallback,
                 overrides_inner_selection: false,

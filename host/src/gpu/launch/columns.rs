@@ -33,6 +33,7 @@ pub(super) fn plan_columns(call: &DeviceCall, shape: &DeviceShape, sm_count: u32
     columns.plan(sm_count)
 }
 
+/// Returns whether the column kernel supports the call's options, strides and sizes.
 fn is_supported(call: &DeviceCall, shape: &DeviceShape) -> bool {
     let EligibleKeys { always_first, always_last, skipped_key, booleans, .. } = call.eligible;
     let has_other_options = always_first != 0
@@ -41,10 +42,11 @@ fn is_supported(call: &DeviceCall, shape: &DeviceShape) -> bool {
         || call.kth != KthRegions::NONE
         || call.maps_indices()
         || IndexerOptions { mask_row_map: None, ..call.indexer } != IndexerOptions::NONE
-        // The kernel applies a row map only to a bitmask.
+        // A *row map* gives the mask row of each segment. The kernel applies one only to a bitmask.
         || (booleans.is_some() && call.indexer.mask_row_map.is_some())
         || writes_keys_separately(call, shape);
     let key_stride_bytes = call.element_stride.saturating_mul(call.key_type.width().bytes() as usize);
+    // The third stride is the distance between the booleans of one segment.
     let mask_stride_bytes = booleans.map_or(0, |rows| rows.strides[2]);
     !has_other_options
         && key_stride_bytes.max(mask_stride_bytes) as u64 <= Columns::MAX_STRIDE_BYTES

@@ -17,7 +17,7 @@ use cluster_topk_abi::policy::{CollectMemory, TransposeTile};
 /// A launch that is part of a compaction. The variants are listed in launch order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CompactionKernel {
-    /// Counts the eligible keys in each block's part of a segment.
+    /// Counts the eligible keys in the part of a segment that each block of `Collect` will copy.
     CountEligible,
     /// Copies the eligible keys to the workspace, without gaps.
     Collect,
@@ -29,7 +29,7 @@ pub(super) enum CompactionKernel {
     FindKth,
     /// Counts the keys that are better than the k-th key, and the keys that tie with it.
     CountKth,
-    /// Writes the output rows.
+    /// Writes the output rows, and the number of items per segment if the call asks for it.
     WriteItems,
     /// Writes the key output separately, if it has a pitch of its own.
     WriteKeys,
@@ -51,18 +51,19 @@ impl CompactionKernel {
             return None;
         }
         let threads = CollectMemory::block_threads(shape.max_segment_size);
-        let for_each_segment = |blocks: u64, shared_bytes| {
+        let with_blocks_per_segment = |blocks: u64, shared_bytes| {
             LaunchShape::new((blocks as u32).saturating_mul(shape.num_segments as u32), threads, shared_bytes)
         };
         let launch = match self {
             Self::CountEligible | Self::Collect => {
-                for_each_segment(layout.blocks_per_segment, CollectMemory::new(threads).bytes)
+                with_blocks_per_segment(layout.blocks_per_segment, CollectMemory::new(threads).bytes)
             }
             Self::Transpose => {
                 let (tile, width) = (transpose_tile(layout, shape), call.key_type.width());
                 let blocks = shape.num_segments.div_ceil(tile.width().into())
                     * shape.max_segment_size.div_ceil(tile.height.into());
-                // The conversion cannot fail: no device has enough memory for that many tiles.
+                // Each tile gets a block. No device has enough memory for 2^32 tiles, so the conversion
+                // cannot fail.
                 LaunchShape::new(
                     blocks.try_into().unwrap_or(u32::MAX),
                     TransposeTile::THREADS,
@@ -70,11 +71,11 @@ impl CompactionKernel {
                 )
             }
             Self::FindWorst => {
-                for_each_segment(layout.find_kth_blocks, CollectMemory::kth_shared_bytes(threads))
+                with_blocks_per_segment(layout.find_kth_blocks, CollectMemory::kth_shared_bytes(threads))
             }
-            Self::FindKth => for_each_segment(1, CollectMemory::kth_shared_bytes(threads)),
+            Self::FindKth => with_blocks_per_segment(1, CollectMemory::kth_shared_bytes(threads)),
             Self::CountKth => {
-                for_each_segment(layout.blocks_per_segment, CollectMemory::kth_shared_bytes(threads))
+                with_blocks_per_segment(layout.blocks_per_segment, CollectMemory::kth_shared_bytes(threads))
             }
             Self::WriteItems | Self::WriteKeys => {
                 // Adjacent threads work on adjacent segments, in sets whose size is a power of two. The last
@@ -150,9 +151,11 @@ fn transpose_tile(layout: &CompactionLayout, shape: &DeviceShape) -> TransposeTi
     TransposeTile::new(shape.max_segment_size as u32, transposed_axis(layout).inner_size)
 }
 
-/// Returns [`WriteItemsParams::interleaved_segments_log2`]. Segments along an axis have adjacent outputs, so
-/// adjacent threads take adjacent segments. Up to 32 segments are interleaved in this way, so that a warp
-/// writes a whole 32-byte sector even if an element has only one byte.
+/// Returns the log2 of the number of segments whose items are written by alternating threads.
+///
+/// Segments along an axis have adjacent outputs, so adjacent threads take adjacent segments. Up to 32
+/// segments are interleaved in this way, so that a warp writes a whole 32-byte sector even if an element has
+/// only one byte.
 fn interleaved_segments_log2(shape: &DeviceShape) -> u32 {
     shape.axis.inner_size.clamp(1, 32).next_power_of_two().ilog2()
 }
@@ -355,6 +358,7 @@ mod tests {
 
     #[test]
     fn kernels_exist_with_the_expected_block_size() {
+        // Segments of up to 1,024 keys get blocks of one warp, and longer ones get larger blocks.
         for (width, threads) in KeyWidth::ALL
             .into_iter()
             .flat_map(|width| [1024, 1025].map(|max_len| (width, CollectMemory::block_threads(max_len))))

@@ -91,8 +91,8 @@ impl Gpu {
     fn describe_selection(&self, planned: &PlannedCall, spec: &EnvSpec) -> GpuPlan {
         let steps = planned.steps();
         let choice = &planned.selection.choice;
-        // If a warp kernel handles the short rows, it takes most of the rows, so the plan describes that
-        // kernel.
+        // If a warp kernel handles the short rows, the plan describes that kernel, which is expected to get
+        // most of the rows.
         let launch = choice.short_row_launch.unwrap_or(choice.launch);
         let FamilyDescription { backend, worker, .. } = launch.family.description();
         let with_more_workspace = self.plan_interleaved_rows_with_workspace(planned, spec);
@@ -131,8 +131,9 @@ impl Gpu {
         }
     }
 
-    /// Returns how the call would run with an unlimited workspace, if it has interleaved rows that are read
-    /// one by one only because the workspace is too small. Returns `None` otherwise.
+    /// Returns how a call with interleaved rows would run with an unlimited workspace, if it would then
+    /// transpose the rows or use the column kernel. Returns `None` otherwise, and if `planned` already
+    /// transposes them.
     fn plan_interleaved_rows_with_workspace(
         &self,
         planned: &PlannedCall,
@@ -160,7 +161,7 @@ impl Gpu {
         let Choice { launch, problem, .. } = *choice;
         // Only the cluster radix kernel has a `radix_plan`. The other cluster kernels are described as
         // reading a single chunk per block, once.
-        let gather_plan = ClusterPlan {
+        let read_once_plan = ClusterPlan {
             width_reason: WidthReason::ReadsOnce,
             waves: None,
             chunk_bytes: launch.key_capacity.saturating_mul(problem.key_width.bytes()),
@@ -170,7 +171,7 @@ impl Gpu {
             streams: false,
             sorted_items: problem.max_sorted_items(),
         };
-        let Some(radix) = launch.radix_plan else { return gather_plan };
+        let Some(radix) = launch.radix_plan else { return read_once_plan };
         ClusterPlan {
             width_reason: radix.reason,
             waves: radix.waves,
@@ -179,7 +180,7 @@ impl Gpu {
             resident_chunks: radix.resident_chunks_per_rank(),
             reread_chunks: radix.reread_chunks_per_rank(),
             streams: radix.is_streaming,
-            ..gather_plan
+            ..read_once_plan
         }
     }
 }
@@ -196,8 +197,8 @@ fn describe_sort(sort: SortLaunch) -> OrderPlan {
     }
 }
 
-/// Returns the kernels for [`GpuPlan::further_kernels`], in launch order. These are all kernels that no other
-/// field of the plan names.
+/// Returns the kernels for [`GpuPlan::further_kernels`], in launch order. These are the launches that no
+/// other field of the plan describes. Consecutive launches of one kernel are listed once.
 fn auxiliary_kernel_names(steps: &Steps, main_choice: &Choice) -> Vec<&'static str> {
     let mut kernels = Vec::new();
     for (kind, kernel, _) in steps.launches() {
@@ -215,8 +216,8 @@ fn auxiliary_kernel_names(steps: &Steps, main_choice: &Choice) -> Vec<&'static s
     kernels
 }
 
-/// Returns the workspace size with which the call would get faster launches, or `None` if a larger workspace
-/// would not help.
+/// Returns the workspace size with which the call's selections would get faster variants, or `None` if they
+/// would not. Whether a larger workspace would allow a transposition is not considered here.
 fn preferred_workspace_bytes(planned: &PlannedCall, steps: &Steps) -> Option<u64> {
     let PlannedCall { decision, selection, compaction, index_sort, .. } = planned;
     let for_main_selection = selection.choice.preferred_workspace_bytes;

@@ -52,7 +52,8 @@ impl Gpu {
         self.planner.limits.sm_count
     }
 
-    /// Returns the plan of a job that consists of a single launch.
+    /// Returns the plan of a job that consists of a single launch. Other callers use it as a base, and
+    /// replace the fields that differ.
     ///
     /// `worker` says which threads handle a row, such as "a block per row", and `why` gives the reason for
     /// that choice. They and `keys_per_worker` become the [`GpuPlan`] fields with the same names.
@@ -176,8 +177,9 @@ impl<'s> KernelLaunch<'s> {
         })
     }
 
-    /// Binds a scalar argument of a call with `row_count` rows, and checks the length of its buffer if it has
-    /// one. An immediate must fit in an `i64`.
+    /// Binds an integer argument of a call with `row_count` rows. It is an *immediate*, which the host knows
+    /// and which must fit in an `i64`, or a buffer with either one value for all rows or one per row. The
+    /// length of a buffer is checked, but its values get no upper bound.
     pub(crate) fn bind_scalar(
         &mut self,
         name: BufferName,
@@ -187,6 +189,7 @@ impl<'s> KernelLaunch<'s> {
         Ok(match &argument.source {
             ArgSource::Immediate(value) => ScalarSource::immediate(*value as i64),
             ArgSource::Deferred(view) => {
+                // All rows share one value, which a call without rows does not need.
                 check_buffer_len(name, row_count.min(1) as u128, view.len())?;
                 let (address, element_type) = self.bind_integers(name, view, row_count.min(1))?;
                 ScalarSource::deferred(address, element_type, i64::MAX)
@@ -207,8 +210,8 @@ impl<'s> KernelLaunch<'s> {
         Ok(ScalarSource::deferred_sequence(address, row_count as u64, element_type, i64::MAX))
     }
 
-    /// Binds an optional mask and its row map. The caller must have validated the mask for `segments`
-    /// segments of up to `length` keys.
+    /// Binds an optional mask and its *row map*, which gives the mask row of each segment. The caller must
+    /// have validated the mask for `segments` segments of up to `length` keys.
     pub(crate) fn bind_mask(
         &mut self,
         mask: &'s Option<Mask<'_, DeviceMemory>>,
@@ -301,7 +304,8 @@ impl<'s> KernelLaunch<'s> {
     }
 
     /// Enqueues the kernel with [one thread per item](per_item_launch), for `rows` rows of up to `items`
-    /// items. `make_params` receives the log2 of the number of threads per row.
+    /// items. Here an item is any unit of work, such as a word of a mask. The launch has no dynamic shared
+    /// memory. `make_params` receives the log2 of the number of threads per row.
     ///
     /// # Safety
     ///
@@ -352,6 +356,7 @@ impl WorkspaceAllocator {
 
     /// Returns whether `count` more elements would fit. This is always true if there is no workspace.
     pub(crate) fn can_allocate<T>(mut self, count: usize) -> bool {
+        // `self` is a copy, so the caller's allocator does not change.
         self.allocate::<T>(count);
         !self.is_too_small()
     }
@@ -368,6 +373,7 @@ impl WorkspaceAllocator {
     ) -> Result<Call<'i, 'o, K, DeviceMemory>, Error> {
         let remaining_bytes =
             self.capacity.map_or(u64::MAX, |capacity| capacity.saturating_sub(self.used_bytes) as u64);
+        // Round the limit down, because `allocate` rounds the size up.
         let max_bytes = remaining_bytes - remaining_bytes % SortWorkspace::ALIGN;
         let bytes =
             usize::try_from(gpu.workspace_bytes_with_limit(&call, spec, max_bytes)?).unwrap_or(usize::MAX);

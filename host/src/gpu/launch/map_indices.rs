@@ -5,7 +5,7 @@ use crate::gpu::lower::DeviceShape;
 use cluster_topk_abi::params::{KernelParams, MapIndicesParams};
 use cluster_topk_abi::plan::{KernelName, LaunchShape};
 
-/// The kernel reads no keys, so the same one handles all key types.
+/// The kernel that maps the indices. It reads no keys, so it handles all key types.
 pub(super) const KERNEL: KernelName = KernelName { module: "map_indices_32", entry: "map_indices_32" };
 
 const THREADS: u32 = 256;
@@ -17,12 +17,13 @@ pub(super) struct PerItemLaunch {
     pub(super) threads_log2: u32,
 }
 
-/// Returns a launch for segments of up to `items` items. The threads per segment are rounded up to a power of
-/// two.
+/// Returns a launch for segments of up to `items` items. Each item gets a thread, up to 2^20 threads per
+/// segment, and the number of threads per segment is rounded up to a power of two.
 pub(super) fn per_item_launch(num_segments: u64, items: u64) -> PerItemLaunch {
     // More than 2^20 threads per segment would not be faster, so each thread then takes several items.
     let threads_log2 = items.clamp(1, 1 << 20).next_power_of_two().ilog2();
-    // There are at most two threads per slot of the output, so the number of blocks fits in 32 bits.
+    // There are at most two threads per slot of the output. No device has enough memory for an output whose
+    // number of blocks would exceed 32 bits.
     let blocks = (num_segments << threads_log2).div_ceil(THREADS.into());
     PerItemLaunch { shape: LaunchShape::new(blocks as u32, THREADS, 0), threads_log2 }
 }

@@ -40,14 +40,17 @@ impl Gpu {
             return Ok(());
         }
         let (booleans, mut words) = (booleans.into_view(), words.into_view_mut());
+        // There are `outer * inner` rows of `length` booleans.
         let [outer, inner, length] = layout.shape.map(|length| length as u128);
         let word_count = (outer * inner).saturating_mul(length.div_ceil(32));
         let required_bytes = layout.required_bytes();
         check_buffer_len(BufferName::Mask, required_bytes, booleans.len)?;
         check_buffer_len(BufferName::Mask, word_count, words.len)?;
+        // A width of 1 checks only the general limit of 2^31 − 1.
         let cluster_width = 1;
         let inner = checked_segment_count(inner as i128, cluster_width)?;
-        // The limit is never reached: no device has enough memory for more words than a grid has threads.
+        // `MAX_GRID_BLOCKS` is never reached: no device has enough memory for more words than a grid has
+        // threads.
         let blocks = (word_count as u64).div_ceil(PackMaskParams::THREADS.into()).min(MAX_GRID_BLOCKS);
 
         let is_captured = driver::is_capturing(&self.stream)?;

@@ -124,8 +124,8 @@ impl<'p> LoweredCall<'p> {
         workspace: u64,
     ) -> AnyKernelParams {
         if let Some(sort) = choice.sort {
-            // The kernel writes only indices, to the start of the selection's workspace, where the sort reads
-            // them.
+            // A sort follows, so the selection kernel writes only indices. They go to the sort's part of the
+            // workspace, which precedes the kernel's own part.
             let sort_workspace = self.workspace_address()
                 + self.planned.compaction.map_or(0, |layout| layout.inner_workspace_offset);
             call = SortParams::new(call, sort.index_rows, sort_workspace).selection_params();
@@ -145,10 +145,12 @@ impl<'p> LoweredCall<'p> {
         AnyKernelParams::Select(call)
     }
 
-    /// Returns the memory through which the blocks of a divided launch communicate when they share a row.
+    /// Returns the memory through which blocks that share a row communicate. Only a *divided* launch of the
+    /// serving kernel uses it, which assigns blocks to rows by their lengths.
     ///
     /// It consists of counters, and of *slabs* that hold the blocks' candidates. The counters are the
-    /// engine's persistent [`Counters`] if there are any, and are at the start of the workspace otherwise.
+    /// engine's persistent [`Counters`] if there are any, and start at the device address `workspace`
+    /// otherwise.
     const fn split_row_exchange(&self, launch: &SelectionLaunch, workspace: u64) -> SplitRowExchange {
         let slabs = workspace + launch.zeroed_bytes;
         match self.planned.counters_address {

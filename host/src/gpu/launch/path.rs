@@ -9,8 +9,8 @@ use cluster_topk_abi::plan::ServingExclusion;
 use cluster_topk_abi::selector::BackendOverride;
 
 impl Gpu {
-    /// Returns the path that the call takes. If that is neither of the two, the result names the first
-    /// [`Obstacle`] to the fast path, if there is one.
+    /// Returns whether the call takes the serving kernel's fast path or the prefill kernel. If it takes
+    /// neither, the result names the first [`Obstacle`] to the fast path, if there is one.
     pub(super) fn kernel_path(&self, planned: &PlannedCall, backend: BackendOverride) -> KernelPath {
         let PlannedCall { call, shape, problem, selection, compaction, .. } = planned;
         // If the keys are transposed, report the path of the inner selection, which runs on ordinary rows.
@@ -32,12 +32,13 @@ impl Gpu {
             .and_then(|launch| launch.serving_plan)
             .is_some_and(|plan| plan.start_mode != StartMode::GeneralPath)
         {
+            // Report what rules out the prefill kernel only if the planner would otherwise choose it.
             let prefill_would_win = self.planner.would_choose_prefill(problem);
             let no_prefill = call.obstacle_to_prefill(shape).filter(|_| prefill_would_win);
             return KernelPath::Serving { no_prefill };
         }
-        // The serving kernel uses its general path if the keys of the sorted items do not fit in shared
-        // memory.
+        // If the serving kernel runs, it takes its general path here. For a sorted call without another
+        // obstacle, the reason is that the keys of the sorted items do not fit in shared memory.
         let sorts_on_general_path =
             problem.is_sorted && launch.is_some_and(|launch| launch.serving_plan.is_some());
         let device_obstacle =

@@ -37,6 +37,7 @@ pub(crate) struct PlannedCall {
     /// The answer of the planner or the tuning table for `problem`.
     pub(in crate::gpu) decision: LaunchDecision,
     /// The selection that finds the items. With compaction it is an inner call, and otherwise the whole call.
+    /// It does not run if `columns` or `short_columns` is set.
     pub(super) selection: PlannedSelection,
     /// The layout of the workspace, if the call uses compaction.
     pub(super) compaction: Option<CompactionLayout>,
@@ -112,7 +113,7 @@ impl Gpu {
         self.plan_with_layout(call, shape, layout, spec, workspace_bytes)
     }
 
-    /// Returns whether the library may choose any kernel, because the caller has forced no family or backend.
+    /// Returns whether the caller has forced neither a family nor a backend. A variant may still be pinned.
     fn is_unconstrained(&self, spec: &EnvSpec) -> bool {
         self.planner.forced_family.is_none() && spec.backend == BackendOverride::Automatic
     }
@@ -138,8 +139,8 @@ impl Gpu {
         let prefers_sorting = !plan.columns.has_short_lists() && short_columns.is_some();
         // If the workspace is too small for the column kernel, rows fall back to the other kernels, which can
         // read them in place. Segments along an axis cannot fall back, because their transposition needs an
-        // even larger workspace, and no other kernel reads a mask of booleans. Such calls keep this plan, so
-        // that their error reports the size that the column kernel needs.
+        // even larger workspace. Nor can a call with a mask of booleans, which no other kernel reads. Both
+        // keep this plan, so that their error reports the size that the column kernel needs.
         let can_do_without_workspace = shape.axis.inner_size == 1 && call.eligible.booleans.is_none();
         let lacks_workspace = plan.workspace_bytes() > workspace_bytes && can_do_without_workspace;
         (!prefers_sorting && !lacks_workspace).then_some(plan)
@@ -210,11 +211,13 @@ impl Gpu {
             choices::choose_cached(&self.planner, overrides, &problem, spec.backend, workspace_bytes)
                 .map_err(from_plan_error)?;
         let mut planned = self.direct_call(call, shape, problem, decision);
-        // If the chosen kernel applies the options itself, the planner has removed the auxiliary launches
-        // from its problem, and no compaction is needed.
+        // If the chosen kernel applies the options itself, the planner removes the auxiliary launches from
+        // the problem in its choice. If they are still there, the call needs the compaction.
         if let Some(layout) = layout
             && decision.choice.problem.auxiliary_launches == problem.auxiliary_launches
         {
+            // The launch for short columns replaces the compaction, unless a pinned or tuned variant has to
+            // run within that compaction.
             planned.short_columns = short_columns.filter(|_| !decision.overrides_inner_selection);
             if planned.short_columns.is_none() {
                 self.plan_compaction(&mut planned, layout, spec.backend, workspace_bytes)?;
@@ -351,9 +354,10 @@ fn call_flags(call: &DeviceCall, shape: &DeviceShape, layout: Option<&Compaction
         | flag(CallFlags::SUPPORTS_PREFILL, call.obstacle_to_prefill(shape).is_none())
         | flag(CallFlags::MAPS_INDICES, call.maps_indices())
         | flag(CallFlags::INDEXER_ARGUMENTS, *indexer != IndexerOptions::NONE);
-    // A call without a layout either has none of the remaining options, or writes no items.
+    // A call without a compaction layout either has none of the remaining options, or writes no items.
     let Some(layout) = layout else { return basic_flags };
-    // No selection kernel can count the ties among all keys, read along an axis, or write with two pitches.
+    // No selection kernel can report the number of ties, read along an axis, or write keys and payload with
+    // different pitches.
     let always_compacts =
         kth.tie_counts.is_some() || shape.axis.inner_size > 1 || writes_keys_separately(call, shape);
     basic_flags
@@ -369,8 +373,8 @@ fn call_flags(call: &DeviceCall, shape: &DeviceShape, layout: Option<&Compaction
         | flag(CallFlags::TRANSPOSES, layout.transposes())
 }
 
-/// Returns the mean length of ragged segments, or `None` for other layouts. Ragged segments are stored
-/// consecutively, so the host can compute their mean length without reading their offsets.
+/// Estimates the mean length of ragged segments, or returns `None` for other layouts. The host cannot read
+/// the offsets, so it assumes that the segments, which are stored consecutively, fill the key buffer.
 fn mean_length(call: &DeviceCall, shape: &DeviceShape) -> Option<u64> {
     let DeviceSegmentLayout::Ragged { .. } = call.segments else { return None };
     let keys = (call.keys.len / call.element_stride) as u64;

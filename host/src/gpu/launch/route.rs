@@ -30,7 +30,8 @@ const fn suits_block_per_token(shape: RouterShape) -> bool {
 struct WarpPerTokenKernel {
     kernel: KernelName,
     experts_per_lane: u32,
-    /// The number of lanes that hold one group of experts.
+    /// The number of lanes that hold one group of experts. A router first selects groups, and then experts
+    /// within those groups.
     lanes_per_group: u32,
 }
 
@@ -44,7 +45,8 @@ impl WarpPerTokenKernel {
             9..=12 => ("route_32x12", 12),
             13..=16 => ("route_32x16", 16),
             17..=32 => ("route_32x32", 32),
-            // The groups occupy more than half of the lanes, so 64 experts per lane are always enough.
+            // There are at most 1,024 experts, and the groups occupy more than 16 lanes, so 64 experts per
+            // lane are always enough.
             _ => ("route_32x64", 64),
         };
         Self { kernel: KernelName { module: "route_32", entry }, experts_per_lane, lanes_per_group }
@@ -160,7 +162,7 @@ impl Gpu {
             is_aligned: 0,
         };
         // The kernel needs to know whether the scores and the biases of every group are aligned to four
-        // elements. Convert both addresses to elements, of which a bias has 4 bytes.
+        // elements. Divide each address by its element size, which is 4 bytes for a bias.
         let first_score = params.scores / score_bytes as u64;
         let first_bias = params.bias / 4;
         let is_aligned = first_score.is_multiple_of(4)
@@ -168,9 +170,9 @@ impl Gpu {
             && params.group_size.is_multiple_of(4);
         params.is_aligned = is_aligned.into();
         launch.finish_binding(&WorkspaceAllocator::NONE)?;
-        // SAFETY: `finish_binding` has succeeded, and the shape was computed for this kernel. Both kernels
-        // take `RouteParams`. The buffers of a `RouteCall` are already checked to be long enough, and the
-        // caller guarantees what a capture requires.
+        // SAFETY: `finish_binding` has succeeded, and the launch shape was computed for this kernel. Both
+        // kernels take `RouteParams`. The buffers of a `RouteCall` are already checked to be long enough, and
+        // the caller guarantees what a capture requires.
         unsafe { launch.launch(blocks, [threads, shared_bytes], &params) }
     }
 }

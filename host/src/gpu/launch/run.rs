@@ -25,8 +25,8 @@ impl Gpu {
         self.load_kernels(&self.plan_call(call, spec)?)
     }
 
-    /// Loads the kernels of a call, and also the kernels that it falls back to if it gets slightly less
-    /// workspace than it needs.
+    /// Loads the kernels of a call, and also the kernels that it falls back to if its workspace is one byte
+    /// too small. An even smaller workspace may need further kernels.
     pub(crate) fn prepare_with_fallback<K: Key>(
         &self,
         call: &Call<'_, '_, K, DeviceMemory>,
@@ -129,7 +129,8 @@ impl Gpu {
         unsafe { steps.enqueue(&functions, &lowered, self.stream.cu_stream()) }
     }
 
-    /// Loads the kernel of each launch in `steps`, and returns them in launch order.
+    /// Loads the kernel of each launch in `steps`, and returns them in launch order. The result has the same
+    /// capacity as `Steps`.
     pub(in crate::gpu) fn load_functions(&self, steps: &Steps) -> Result<ArrayVec<Function, 16>, Error> {
         steps.launches().map(|(_, kernel, _)| self.load_function(kernel)).collect()
     }
@@ -182,8 +183,8 @@ impl Steps {
             let address = lowered.workspace_address() + workspace_range.start;
             match *action {
                 StepAction::Fill(word) => {
-                    // SAFETY: the range is within the workspace, which the caller keeps alive. Every part of
-                    // a workspace starts at a multiple of 16 bytes.
+                    // SAFETY: the range is within the workspace, which the caller keeps alive. The address is
+                    // aligned for words, because every part of a workspace starts at a multiple of 16 bytes.
                     unsafe {
                         driver::memset_words(
                             stream,

@@ -41,11 +41,12 @@ const THREADS: u32 = 256;
 /// Returns the number of blocks per segment, for lists of `items` items. A segment gets several blocks only
 /// if there are few segments.
 fn blocks_per_segment(segments: u32, items: u64) -> u32 {
-    /// A block is added only for this many items, which is four per thread.
-    const MIN_ITEMS_PER_BLOCK: u64 = 4 * THREADS as u64;
+    /// A segment gets another block only when each block has this many items, which is four per thread.
+    const TARGET_ITEMS_PER_BLOCK: u64 = 4 * THREADS as u64;
+    /// Segments get extra blocks only while the whole launch has at most this many.
     const TARGET_TOTAL_BLOCKS: u32 = 1024;
     let max_blocks = (TARGET_TOTAL_BLOCKS / segments.max(1)).max(1);
-    items.div_ceil(MIN_ITEMS_PER_BLOCK).clamp(1, max_blocks.into()) as u32
+    items.div_ceil(TARGET_ITEMS_PER_BLOCK).clamp(1, max_blocks.into()) as u32
 }
 
 impl Gpu {
@@ -56,8 +57,9 @@ impl Gpu {
 
     /// Enqueues a copy of the segments of `call`, which are sorted lists, to its outputs.
     ///
-    /// Without `shard_samples`, all items are copied. Otherwise only the candidates are copied, which are the
-    /// items that may be among the best of all ranks.
+    /// Without `shard_samples`, all items are copied. A rank copies its samples in this way, with a call
+    /// whose stride skips the other items. With `shard_samples`, only the candidates are copied, which are
+    /// the items that may be among the best of all ranks.
     ///
     /// # Safety
     ///
@@ -72,7 +74,7 @@ impl Gpu {
         shard_samples: Option<ShardSamples>,
         mode: LaunchMode,
     ) -> Result<(), Error> {
-        // The communicator, which runs just before this, may have switched to another context.
+        // An exchange between the ranks may have just run, and made another context current.
         self.make_current()?;
         let function = self.load_function(kernel_name(K::TYPE.width()))?;
         let mut device_call = DeviceCall::from_call(&call, Contract::WEAKEST);
@@ -83,7 +85,7 @@ impl Gpu {
         let call = lower(&device_call, &shape, workspace_bytes)?.params;
         let blocks_per_segment = blocks_per_segment(call.num_segments, shape.max_segment_size);
         // If the address of the sampled keys is 0, the kernel copies whole lists and ignores the other
-        // fields.
+        // fields, so their values are placeholders.
         let no_samples = ShardSamples {
             samples: RegularSamples::new(1, 1),
             rank: 0,

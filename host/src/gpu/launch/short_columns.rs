@@ -71,6 +71,7 @@ impl ShortColumnsLaunch {
             selected_pitch: 0,
             // Each thread takes two slots.
             threads_log2: (self.slots_per_segment / 2).ilog2(),
+            // All segments of a block are interleaved.
             interleaved_segments_log2: (WriteItemsParams::SORT_SLOTS / self.slots_per_segment).ilog2(),
             magnitude: if call.flags.contains(Flags::BY_MAGNITUDE) {
                 Magnitude::of(call.key_type)

@@ -34,8 +34,8 @@ pub(super) fn tail_launch_params(
     Some(GridSortParams { sort: sort_params, exchange: address + tail.exchange_offset })
 }
 
-/// Returns `call` without its first `count` segments. The call must have no options. The result accesses only
-/// memory that the whole call may access.
+/// Returns `call` without its first `count` segments. The per-segment arrays in `call.options` are not
+/// advanced, so the kernel must not use them. The result accesses only memory that the whole call may access.
 fn skip_segments(call: KernelParams, count: u32) -> KernelParams {
     let segments = u64::from(count);
     let skip_scalars = |source: ScalarSource| match source.form {
@@ -50,6 +50,8 @@ fn skip_segments(call: KernelParams, count: u32) -> KernelParams {
         // If the lengths are in device memory, a row may start past the end of the buffer. Such a row is
         // empty.
         SegmentForm::Strided => segments.saturating_mul(call.segment_stride).min(call.keys_len),
+        // These segments are located by offsets from the start of the key buffer, which therefore stays the
+        // same.
         SegmentForm::Offsets | SegmentForm::Windows => 0,
     };
     let (skipped_slots, key_bytes) = (segments * call.output_pitch, u64::from(call.key_type.width().bytes()));

@@ -13,8 +13,9 @@ use std::ops::Range;
 
 /// The steps of a call, in the order in which they are enqueued.
 ///
-/// A compaction that sorts by index has the most steps: up to two launches before its selections, a fill,
-/// three steps for the main selection, five for the index sort, and five launches after them.
+/// The capacity is that of a compaction that sorts by index, which has the most steps: up to two launches
+/// before its selections, a fill, three steps for the main selection, five for the index sort, and five
+/// launches after them.
 #[derive(Default)]
 pub(in crate::gpu) struct Steps(pub(super) ArrayVec<Step, 16>);
 
@@ -140,7 +141,8 @@ impl PlannedCall {
     fn add_compaction(&self, steps: &mut Steps, layout: &CompactionLayout) {
         self.add_compaction_kernels(steps, layout, &compact::CompactionKernel::BEFORE_SELECTION);
         if self.index_sort.is_some() {
-            // A segment with fewer items leaves slots unused. `u32::MAX` sorts them to the end of their row.
+            // Fill the rows of selected positions, because a segment may have too few items to fill its row.
+            // The index sort then moves the unused slots, which hold `u32::MAX`, to the end.
             steps.push_fill(layout.selected_offset..layout.sorted_offset, u32::MAX);
         }
         // The two selections run one after the other, so they can use the same part of the workspace.
@@ -178,10 +180,12 @@ impl PlannedCall {
     /// Adds the steps of one selection, including its sort. Its workspace begins at the byte offset `start`.
     fn add_selection(&self, steps: &mut Steps, role: SelectionRole, choice: &Choice, start: u64) {
         let SelectionLaunch { family, kernel, shape, workspace_bytes, zeroed_bytes, .. } = choice.launch;
-        // The sort's part of the workspace comes first, and the selection kernel's part follows it.
-        let has_workspace = workspace_bytes > 0 || family.backend() == Backend::Grid;
+        // The sort's part of the workspace comes first, and the selection kernel's part follows it after
+        // alignment padding. As in `Choice::select_and_sort_workspace_bytes`, the padding is left out if the
+        // kernel needs no workspace and is not a grid kernel.
+        let includes_padding = workspace_bytes > 0 || family.backend() == Backend::Grid;
         let kernel_start =
-            if has_workspace { start.saturating_add(choice.selection_workspace_offset()) } else { start };
+            if includes_padding { start.saturating_add(choice.selection_workspace_offset()) } else { start };
         let workspace = byte_range(kernel_start, workspace_bytes);
 
         // A *divided* launch of the serving kernel splits long rows among blocks, which coordinate through

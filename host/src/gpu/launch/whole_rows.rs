@@ -47,7 +47,8 @@ pub(crate) struct WholeRowKernels {
 pub(crate) struct BisectedFilters {
     pub(crate) has_top_k: bool,
     pub(crate) has_top_p: bool,
-    /// True for 16-bit logits. A bisection then usually ends at a tie, and has to count the tied logits.
+    /// True for 16-bit logits. Several logits then usually equal the value at which a bisection ends, and the
+    /// team has to count them.
     pub(crate) has_many_ties: bool,
 }
 
@@ -90,7 +91,8 @@ impl Gpu {
         self.plan_whole_rows(kernels, dimensions, filters, CutoffSearchLayout::BYTES)
     }
 
-    /// Plans a kernel that only computes a sum over each row. `dimensions` is `[rows, length]`.
+    /// Plans a kernel that sums over each row but searches for no cutoff, such as the log-softmax.
+    /// `dimensions` is `[rows, length]`.
     pub(crate) fn plan_row_sums(&self, kernels: WholeRowKernels, dimensions: [usize; 2]) -> WholeRowLaunch {
         self.plan_whole_rows(kernels, dimensions, BisectedFilters::default(), LogSoftmaxParams::SHARED_BYTES)
     }
@@ -159,13 +161,13 @@ impl WholeRowLaunch {
         plan.widest_cluster = plan.widest_cluster.max(self.shape.cluster_width);
     }
 
-    /// Loads the kernels for both short and long rows, so that a graph can capture any shape after one call.
+    /// Loads the kernels for both short and long rows, so that calls of any shape can be captured afterwards.
     pub(crate) fn load_kernels(self, gpu: &Gpu) -> Result<(), Error> {
         gpu.prepare_kernel(self.kernel)?;
         gpu.prepare_kernel(self.alternate_kernel)
     }
 
-    /// Loads both kernels, and sets the attributes that this launch needs.
+    /// Loads the kernels for both short and long rows, and sets the attributes that this launch needs.
     pub(crate) fn prepare(self, gpu: &Gpu) -> Result<(), Error> {
         gpu.make_current()?;
         self.load_kernels(gpu)?;
@@ -220,9 +222,10 @@ fn fastest_cluster_width(planner: &Planner, rows: u64, length: u64) -> u32 {
     let is_allowed = |&width: &u32| {
         (policy.sizing != ClusterSizing::Portable || width <= MAX_PORTABLE_CLUSTER_WIDTH)
             && u64::from(width) * MIN_LOGITS_PER_BLOCK <= length
+            // A grid has at most 2^31 − 1 blocks.
             && u64::from(width) * rows <= i32::MAX as u64
     };
-    // The width in the second field breaks ties in favour of the narrower cluster.
+    // The width is the second field, so that the narrower cluster wins if two times are equal.
     let time = |&width: &u32| {
         let wave_time = length / u64::from(width) + FIXED_COST + if width > 1 { CLUSTER_COST } else { 0 };
         (

@@ -26,22 +26,22 @@ use cluster_topk_abi::policy::{CollectMemory, SortWorkspace};
 /// The contract of the inner call that sorts the positions. Positions are distinct, so there are no ties.
 const INDEX_SORT_CONTRACT: Contract = Contract { ordering: OutputOrdering::Sorted, ..Contract::WEAKEST };
 
-/// The longest masked segment that is collected without a separate counting launch: 16 tiles of a block of
-/// 256 threads.
+/// The segment length above which a mask needs a separate counting launch, if several blocks collect a
+/// segment. It is the number of keys that a block of 256 threads processes in 16 iterations.
 ///
 /// Each collecting block copies one *part* of a segment, and needs the number of eligible keys before that
 /// part to know where to write. Up to this length, the block counts those keys itself.
-const MAX_LEN_WITHOUT_COUNT_PASS: u64 = 16 * CollectMemory::keys_per_tile(256) as u64;
+const MAX_LEN_WITHOUT_COUNT_LAUNCH: u64 = 16 * CollectMemory::keys_per_tile(256) as u64;
 
 /// The number of selected items that each block examines in the search for the k-th key.
 const ITEMS_PER_FIND_BLOCK: u64 = 4096;
 
-/// The minimum total number of keys for which interleaved rows are transposed. With fewer keys, the two extra
-/// launches would cost more than they save.
+/// The minimum total number of keys for which interleaved rows are transposed. With fewer keys, the launches
+/// that transpose the keys and write the items would cost more than they save.
 const MIN_KEYS_TO_TRANSPOSE: u64 = 1 << 18;
 
 /// The maximum number of blocks that collect one segment's keys, or search for its k-th key. More would not
-/// help, because the limit is already higher than the number of blocks that can run at once.
+/// help, because a GPU cannot run even this many at once.
 const MAX_BLOCKS_PER_SEGMENT: u64 = 1024;
 
 /// Returns the number of blocks that collect the keys of one segment. `total_keys` is the maximum number of
@@ -104,10 +104,10 @@ pub(in crate::gpu) enum KeyCopy {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::gpu) struct CompactionLayout {
     pub(in crate::gpu) key_copy: KeyCopy,
-    /// The number of blocks that collect the keys of one segment.
+    /// The number of blocks that collect the keys of one segment, or count its better keys and ties.
     pub(in crate::gpu) blocks_per_segment: u64,
-    /// The distance between the copies of consecutive segments, in keys. It is 0 for ragged segments, whose
-    /// copies begin at the same offsets as the originals.
+    /// The distance between the copies of consecutive segments, in keys. It is 0 if there is no copy, and for
+    /// ragged segments, whose copies begin at the same offsets as the originals.
     pub(in crate::gpu) collected_pitch: u64,
     /// The capacity of the copy, in keys, for all segments together.
     pub(in crate::gpu) max_collected_keys: u64,
@@ -115,7 +115,8 @@ pub(in crate::gpu) struct CompactionLayout {
     pub(in crate::gpu) ks_offset: u64,
     /// The offset of the copy of the keys.
     pub(in crate::gpu) keys_offset: u64,
-    /// The offset of the collected keys' original indices. This array is empty if no key can be dropped.
+    /// The offset of the collected keys' original indices. This array is empty unless some keys are masked,
+    /// skipped or always selected.
     pub(in crate::gpu) indices_offset: u64,
     /// The distance between consecutive rows of selected positions, in elements.
     pub(in crate::gpu) selected_pitch: u64,
@@ -140,7 +141,8 @@ pub(in crate::gpu) struct CompactionLayout {
 }
 
 impl CompactionLayout {
-    /// Returns the layout for `call`. Returns `None` if the call writes no items, or has none of the options
+    /// Returns the layout that `call` uses if its selection kernel cannot handle the call alone. Returns
+    /// `None` if the call writes no items, or if it neither selects along an inner axis nor has an option
     /// that compaction applies.
     pub(in crate::gpu) fn for_call(call: &DeviceCall, shape: &DeviceShape) -> Option<Self> {
         let is_along_axis = shape.axis.inner_size > 1;
@@ -198,10 +200,10 @@ impl CompactionLayout {
         };
         let blocks_per_segment = collect_blocks_per_segment(shape, max_collected_keys);
         // Without a counting launch, each block has to count the eligible keys before its part. That is slow
-        // for a long mask, and with a skipped key the block would even have to read all of those keys.
+        // for a long mask, and if the call skips −∞, the block would even have to read all of those keys.
         let has_long_mask =
-            call.eligible.mask.is_some() && shape.max_segment_size > MAX_LEN_WITHOUT_COUNT_PASS;
-        let has_count_pass = blocks_per_segment > 1 && (has_long_mask || call.eligible.skipped_key != 0);
+            call.eligible.mask.is_some() && shape.max_segment_size > MAX_LEN_WITHOUT_COUNT_LAUNCH;
+        let has_count_launch = blocks_per_segment > 1 && (has_long_mask || call.eligible.skipped_key != 0);
         let selected_pitch = shape.max_k.min(shape.max_segment_size);
         let find_kth_blocks = if has_kth_outputs {
             selected_pitch.div_ceil(ITEMS_PER_FIND_BLOCK).min(MAX_BLOCKS_PER_SEGMENT)
@@ -220,7 +222,7 @@ impl CompactionLayout {
         let selected_offset = arrays.add(selected_count, 4);
         let sorted_offset = arrays.add_if(by_index, selected_count, 4);
         let kth_keys_offset = arrays.add_if(has_kth_outputs, segments, 8);
-        let counts_offset = arrays.add_if(has_count_pass, segments.saturating_mul(blocks_per_segment), 4);
+        let counts_offset = arrays.add_if(has_count_launch, segments.saturating_mul(blocks_per_segment), 4);
         let worst_items_offset =
             arrays.add_if(find_kth_blocks > 1, segments.saturating_mul(find_kth_blocks), 4);
         Self {
@@ -235,7 +237,7 @@ impl CompactionLayout {
             selected_offset,
             sorted_offset,
             kth_keys_offset,
-            counts_offset: has_count_pass.then_some(counts_offset),
+            counts_offset: has_count_launch.then_some(counts_offset),
             find_kth_blocks,
             worst_items_offset,
             inner_workspace_offset: arrays.end,
@@ -261,6 +263,7 @@ impl CompactionLayout {
         let output = self.region(workspace, self.selected_offset, position_count);
         let ordering =
             if call.contract.is_by_index() { OutputOrdering::Unsorted } else { call.contract.ordering };
+        // The inner call has no values, but must not select a key that lacks one in the whole call.
         let keys = Region { len: call.keys.len.min(shape.readable_elements as usize), ..call.keys };
         let selection = DeviceCall {
             keys,
@@ -281,8 +284,8 @@ impl CompactionLayout {
         if self.key_copy == KeyCopy::None {
             return selection;
         }
-        // With a skipped key, the collecting kernel rewrites each key as an unsigned integer, such that the
-        // best key is the smallest.
+        // If the call skips −∞ (`skipped_key` is not 0), the collecting kernel rewrites each key as an
+        // unsigned integer, such that the best key is the smallest.
         let (key_type, direction) = match call.eligible {
             EligibleKeys { skipped_key: 1.., .. } => {
                 (unsigned_key_type(call.key_type.width()), Direction::Smallest)
@@ -374,7 +377,8 @@ impl CompactionLayout {
         }
     }
 
-    /// Returns the end of the workspace, which the inner calls use as their own workspace.
+    /// Returns the part of the workspace after the compaction's arrays, which the inner calls use as their
+    /// own workspace.
     fn inner_workspace(&self, workspace: Option<Region>) -> Option<Region> {
         let remaining_bytes = workspace?.len.saturating_sub(self.inner_workspace_offset as usize);
         Some(self.region(workspace, self.inner_workspace_offset, remaining_bytes as u64))

@@ -19,14 +19,16 @@ use cluster_topk_abi::params::ScalarArray;
 const NEEDS_32_OR_64_BITS: &str = "integers of 32 or 64 bits";
 
 impl DeviceCall {
-    /// Returns the first reason why the fast path does not support this call, or `None` if it does.
+    /// Returns the first of this call's arguments that the fast path does not support, if any. The planner
+    /// checks the key width and the size of `k` separately.
     pub(in crate::gpu) fn obstacle_to_fast_path(&self, shape: &DeviceShape) -> Option<Obstacle> {
         let offset = self.index_offset.map_or(DeviceScalarSource::Immediate(0), |offset| offset.source);
         // Unlike a length, the offset may also be a single value in device memory that all rows share.
         let is_supported_shared_offset =
             matches!(offset, DeviceScalarSource::Deferred(value) if is_32_or_64_bit(value));
         let table = self.page_table;
-        // If the rows have starts, the kernel itself checks that each row ends within the buffer.
+        // If the rows have starts, the kernel itself checks that each row ends within the buffer. Otherwise
+        // it may read a row of the maximum length without any check.
         let unchecked_keys = if self.indexer.starts.is_some() { 0 } else { shape.max_segment_size };
 
         self.common_obstacle(shape, unchecked_keys).or(Obstacle::first_unmet([
@@ -60,7 +62,8 @@ impl DeviceCall {
         ]))
     }
 
-    /// Returns the first reason that rules out both the serving kernel's fast path and the prefill kernel.
+    /// Checks the rules that the serving kernel's fast path and the prefill kernel share, and returns the
+    /// first obstacle.
     ///
     /// `unchecked_keys` is the number of keys of the last row that the kernel may read without a bounds
     /// check.
@@ -72,8 +75,8 @@ impl DeviceCall {
         };
         let eligible = &self.eligible;
         let last_row_offset = shape.row_pitch.saturating_mul(shape.num_segments.saturating_sub(1));
-        // Each group of `next_n` rows shares one length. The kernel divides the row index by `next_n` with a
-        // 32-bit multiplication, which is exact only up to this limit.
+        // Every `next_n` consecutive rows derive their lengths from one size. The kernel divides the row
+        // index by `next_n` with a 32-bit multiplication, which is exact only up to this limit.
         let is_division_exact =
             shape.num_segments.saturating_mul(self.indexer.size_rule.next_n as u64) <= 1 << 31;
 
@@ -123,7 +126,8 @@ impl DeviceCall {
     fn page_table_covers_all_keys(&self, shape: &DeviceShape) -> bool {
         let Some(table) = self.page_table else { return true };
         let (entries, segments) = (table.entries.region.len, shape.num_segments as usize);
-        // With a row map, any segment may use any row of the table, so one row is enough.
+        // Without a row map, each segment needs a row. With one, the kernel reads an existing row whatever
+        // the map contains, so one row is enough.
         let needed_rows = if self.indexer.page_row_map.is_none() { segments } else { 1 };
         let pitch = table.rows.pitch() as u64;
         // An empty table may have the address 0, which the kernel would take to mean that there is no table.

@@ -64,13 +64,14 @@ pub(crate) enum DeviceScalarSource {
     Immediate(i128),
     /// One value for all segments, in device memory.
     Deferred(IntRegion),
-    /// One value per segment, in device memory.
+    /// One value per segment, in device memory. If this is the size of rows, `next_n` rows share each value
+    /// (see [`SizeRule`]).
     Sequence(IntRegion),
 }
 
 impl DeviceScalarSource {
-    /// Returns the declared upper `bound`, limited to the largest value that the integer type in device
-    /// memory can represent.
+    /// Returns `bound`. If the value is in device memory, the result is limited to the largest value of its
+    /// integer type.
     fn max_value(&self, bound: u64) -> u64 {
         match self {
             Self::Immediate(_) => bound,
@@ -244,8 +245,9 @@ impl EligibleKeys {
         }
     }
 
-    /// Returns whether all keys compete for selection, so that none is masked, skipped or always selected. A
-    /// [compaction](compact) then copies every key, and a key's position in the copy equals its index.
+    /// Returns whether all keys compete for selection, so that none is masked, skipped or always selected. If
+    /// a [compaction](compact) copies such keys, it copies all of them, so a key's position in the copy
+    /// equals its index.
     pub(in crate::gpu) const fn is_unfiltered(&self) -> bool {
         self.mask.is_none() && self.always_first == 0 && self.always_last == 0 && self.skipped_key == 0
     }
@@ -266,7 +268,7 @@ pub(crate) type DeviceFill = crate::call::Fill<u64>;
 /// The options for the *indexer* of sparse attention, which is the step that selects the tokens to attend to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct IndexerOptions {
-    /// For each row, the position at which its keys start.
+    /// For each row, the position within the row at which its keys start.
     pub starts: Option<IntRegion>,
     /// How the row lengths are derived from the `size` of [`DeviceSegmentLayout::Rows`].
     pub(crate) size_rule: SizeRule,
@@ -360,7 +362,8 @@ pub(crate) struct DeviceCall {
     pub has_unsigned_indices: bool,
     /// The page table that translates each index after its offset is added.
     pub page_table: Option<PageTableRegion>,
-    /// The distance between consecutive output rows, in elements. It defaults to the maximum `k`.
+    /// The distance between consecutive output rows, in elements. It defaults to the maximum `k`. For
+    /// segments along an axis, the output has the shape `[outer, pitch, inner]`.
     pub output_pitch: Option<usize>,
     /// The distance between consecutive rows of `keys_out`, in elements. It defaults to `output_pitch`.
     pub keys_pitch: Option<usize>,

@@ -76,12 +76,15 @@ pub(crate) fn lower(
             params.size = ScalarSource::immediate(shape.max_segment_size as i64);
         }
         DeviceSegmentLayout::Windows { begins, ends, .. } => {
+            // `size` holds the ends here, but its maximum applies to the lengths.
             params.segment_form = SegmentForm::Windows;
             params.offsets = lower_sequence(&mut buffers, BufferName::Begins, begins, i64::MAX)?;
             params.size =
                 lower_sequence(&mut buffers, BufferName::Ends, ends, shape.max_segment_size as i64)?;
         }
     }
+    // The two flags below promise that `k` is at most the output pitch. That loses no items, because a
+    // smaller pitch is only valid if no segment is longer than the pitch.
     let immediate_k = ScalarSource::immediate(shape.max_k.min(params.output_pitch) as i64);
     if call.are_sizes_known() {
         // `DeviceShape::from_call` has checked that every row is within the key buffer.
@@ -326,6 +329,7 @@ fn lower_integers(buffers: &mut BufferRanges, name: BufferName, integers: &IntRe
     buffers.add_input(name, integers.region, width, width)
 }
 
+/// Describes an integer argument, and adds its buffer to the inputs if it has one.
 fn lower_scalar(
     buffers: &mut BufferRanges,
     name: BufferName,
@@ -341,8 +345,8 @@ fn lower_scalar(
     })
 }
 
-/// Describes an array with one value per segment, and adds it to the inputs. `max` is the upper bound that
-/// the kernel applies.
+/// Describes an array of per-segment integers, such as lengths or offsets, and adds it to the inputs. `max`
+/// is the upper bound that the kernel applies; `i64::MAX` means none.
 fn lower_sequence(
     buffers: &mut BufferRanges,
     name: BufferName,

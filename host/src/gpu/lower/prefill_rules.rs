@@ -5,7 +5,8 @@ use super::{DeviceCall, DeviceShape};
 use crate::plan::Obstacle;
 
 impl DeviceCall {
-    /// Returns the first reason why the prefill kernel does not support this call, or `None` if it does.
+    /// Returns the first of this call's arguments that the prefill kernel does not support, if any. The
+    /// planner checks the key width and the sizes separately.
     pub(in crate::gpu) fn obstacle_to_prefill(&self, shape: &DeviceShape) -> Option<Obstacle> {
         // The kernel checks that each row ends within the key buffer.
         let unchecked_keys = 0;

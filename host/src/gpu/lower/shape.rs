@@ -14,8 +14,8 @@ use crate::validate::{
 };
 use cluster_topk_abi::params::{AxisStrides, ValueKind};
 
-/// The cluster width with which `checked_segment_count` checks only the general limit. The planner checks
-/// the lower limit of a launch with wider clusters.
+/// The cluster width with which `checked_segment_count` checks only the general limit. Wider clusters allow
+/// fewer segments, which the planner checks.
 const ONE_BLOCK_PER_SEGMENT: u32 = 1;
 
 /// The validated dimensions of a call. An argument in device memory is represented by its upper bound.
@@ -27,11 +27,13 @@ pub(crate) struct DeviceShape {
     pub max_k: u64,
     /// The maximum number of slots that are written in an output row, including padding.
     pub(crate) output_len: u64,
-    /// The distance between consecutive output rows, in elements.
+    /// The distance between consecutive output rows, in elements. For segments along an axis, the output has
+    /// the shape `[outer, pitch, inner]`.
     pub output_pitch: u64,
     /// The distance between consecutive rows of the key output, in elements.
     pub keys_pitch: u64,
-    /// The strides of the segments if they run along an axis, and [`AxisStrides::NONE`] otherwise.
+    /// The strides of the segments if they run along an axis, and [`AxisStrides::NONE`] otherwise. The latter
+    /// has an `inner_size` of 1, so `inner_size > 1` tests for an axis other than the last.
     pub(crate) axis: AxisStrides,
     /// The number of words in a row of the mask; 0 without a packed mask.
     pub(in crate::gpu) mask_words: u64,
@@ -63,7 +65,8 @@ impl DeviceShape {
         if let Some(offset) = &call.index_offset {
             check_scalar_buffer(BufferName::IndexOffsets, offset, num_segments)?;
         }
-        // The segment length if the host knows it, and 0 otherwise.
+        // The segment length if the host knows it, and 0 otherwise. `required_keys` is 0 if the lengths are
+        // in device memory.
         let known_size = if required_keys > 0 { max_segment_size } else { 0 };
         let page_table_range = match &call.page_table {
             Some(PageTableRegion { entries, rows, page_size }) => {
@@ -142,8 +145,8 @@ struct KeyExtent {
     max_segment_size: u64,
     row_pitch: u64,
     axis: AxisStrides,
-    /// The number of elements that the key buffer must have. It is 0 if the lengths or offsets are in device
-    /// memory, because the host then cannot check them.
+    /// The number of elements that the key buffer must have. It is 0 if there are no keys to read, or if the
+    /// lengths or offsets are in device memory, where the host cannot check them.
     required_keys: u128,
 }
 
@@ -209,8 +212,8 @@ impl KeyExtent {
         })
     }
 
-    /// Returns the extent of segments that are delimited by offsets in device memory. No segment can be
-    /// longer than the key buffer.
+    /// Returns the extent of segments that are delimited by offsets, or by begins and ends, in device memory.
+    /// No segment can be longer than the key buffer.
     fn for_delimited_segments(
         call: &DeviceCall,
         num_segments: u64,

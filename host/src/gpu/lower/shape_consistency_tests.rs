@@ -90,7 +90,8 @@ fn the_gpu_path_accepts_what_the_cpu_engine_accepts() {
             }
         };
     }
-    // These arrays are longer than the number of segments. The last `k` is out of bounds, but is never used.
+    // These arrays may be longer than the number of segments. The last `k` is out of bounds, but lies just
+    // after the slice that the calls get.
     let ks = [2u8, 0, 1, 3, 99];
     let sizes = [3i8, 0, -5, 4, 1];
     let deferred_sizes = [0u8, 1, 2, 3, 4];
@@ -155,6 +156,7 @@ fn segments_longer_than_their_static_bound_are_rejected() {
             assert!(host.max_segment_size <= device.max_segment_size, "{}", stringify!($segments));
         })*};
     }
+    // Each line has the segments, and the static bound of their type.
     check! {
         &KEYS, 2147483647;
         Segments::single(&KEYS).static_max_length::<12>(), 12;
@@ -185,6 +187,7 @@ fn segments_longer_than_their_static_bound_are_rejected() {
             }
         })*};
     }
+    // Each line has the segments, and then the error's segment index, bound and length.
     assert_rejected! {
         Segments::single(&KEYS).max_length(11), None::<usize>, 11, 12;
         Segments::single(&KEYS).static_max_length::<10>(), None::<usize>, 10, 12;

@@ -216,11 +216,13 @@ fn index_offsets_and_page_tables_reach_the_kernel() {
     let rows = abi::TableRows { pitch: 4, count: 3, ..abi::TableRows::SHARED };
     let pages = abi::PageTable { address: 6 << 20, rows, page_size: 2, entry_type: ScalarType::I64, ..pages };
     assert_eq!(index_map(&paged(12, 2)), Ok(Some(IndexMap { offset: ScalarSource::immediate(0), pages })));
-    // Five keys need three pages of two keys. The host cannot check that if the indices have an offset.
+    // Five keys need three pages of two keys. The host cannot check that if the indices have an offset in
+    // device memory.
     assert_matches!(index_map(&paged(6, 2)), Err(Error::PitchTooSmall { required: 3, given: 2, .. }));
     assert!(index_map(&DeviceCall { index_offset: with_offsets(3).index_offset, ..paged(6, 2) }).is_ok());
 }
 
+/// Returns the layout of a mask or a page table whose `elements` form three rows of equal length.
 const fn three_table_rows(elements: usize) -> TableLayout {
     TableLayout::Pitched(crate::table::Spacing::dense(elements / 3))
 }
@@ -307,7 +309,7 @@ fn padding_reaches_the_kernel() {
     assert_eq!(params.fill_value_hi.to_le_bytes(), value[8..]);
 }
 
-/// Without the flag, a kernel sanitises the sizes and `k` itself.
+/// Without `HOST_CHECKED`, a kernel sanitises the sizes and `k` itself.
 #[test]
 fn host_checked_flag_needs_immediate_sizes_and_k() {
     let sizes = DeviceSegmentLayout::Rows { count: 3, size: per_segment(5, 3, 5), pitch: None };
@@ -371,6 +373,8 @@ fn masks_and_forced_keys_reach_the_kernel() {
         let eligible = EligibleKeys { mask, always_first: 1, always_last: 2, ..EligibleKeys::ALL };
         let call = DeviceCall { eligible, ..call };
         let lowered = lower(&call, &DeviceShape::from_call(&call).unwrap(), 0).unwrap();
+        // The pitched mask has both a pitch and a row count of 3. The other cases have a pitch of 0 and one
+        // row.
         let rows = abi::TableRows { pitch, count: pitch.max(1), ..abi::TableRows::SHARED };
         let expected = abi::Eligibility {
             mask: address,
@@ -463,7 +467,8 @@ fn each_change_has_its_expected_obstacle() {
     }
 }
 
-/// The fast path would read an unsupported call's rows out of bounds. Only the planner's flag prevents that.
+/// The fast path would read an unsupported call's rows out of bounds. Only the absence of
+/// `SUPPORTS_FAST_PATH` prevents that.
 #[test]
 fn fast_path_is_enabled_only_without_an_obstacle() {
     for (name, call) in changed_calls() {
@@ -501,8 +506,8 @@ fn changed_calls() -> impl Iterator<Item = (&'static str, DeviceCall)> {
 
 type CallChange = (&'static str, fn(&mut DeviceCall));
 
-/// Returns named changes to a call. They cover both outcomes of the rules of the fast path and the prefill
-/// kernel.
+/// Returns named changes to a call. They cover both outcomes of most rules of the fast path and the prefill
+/// kernel. In the names, *narrow* integers have 16 bits, and *wide* ones have 64.
 fn call_changes() -> Vec<CallChange> {
     const fn integers(mib: u64, len: usize, element_type: ScalarType) -> IntRegion {
         IntRegion { region: region(mib, len), element_type }

@@ -22,7 +22,7 @@ pub(super) struct CallClass {
     pub(super) length_kind: String,
     /// The options that affect the launches, as [`option_names`] names them.
     pub(super) options: Vec<String>,
-    /// The path of the serving kernel that supports the calls, as [`path_name`] names it.
+    /// Whether the calls' arguments allow the serving kernel's fast path, as [`path_name`] names it.
     pub(super) path: String,
 }
 
@@ -32,7 +32,8 @@ pub(super) struct CallSize {
     pub(super) rows: u64,
     /// The maximum row length, or the mean length if the segments are ragged.
     pub(super) length: u64,
-    /// The maximum number of items that a row yields, or the call's own `k` if [`has_at_most_k_keys`].
+    /// The maximum number of items that a row yields. If [`has_at_most_k_keys`] holds, it is the call's
+    /// maximum `k` instead, even if the rows are shorter.
     pub(super) k: u64,
 }
 
@@ -109,14 +110,16 @@ impl CallClass {
     }
 }
 
-/// Returns the range `2^(n-1) + 1..=2^n` that contains `number`. For example, 48 gives `33..=64`.
+/// Returns the range `2^(n-1) + 1..=2^n` that contains `number`. For example, 48 gives `33..=64`. The numbers
+/// 0 and 1 give `0..=1` and `1..=1`.
 fn power_of_two_range(number: u64) -> RangeInclusive<u64> {
     let max = number.checked_next_power_of_two().unwrap_or(u64::MAX);
     number.min(max / 2 + 1)..=max
 }
 
 /// Returns whether a call's lengths are in device memory and no row can be longer than `k`, so that every key
-/// is selected. Such calls share one class, whatever their maximum length.
+/// is selected. Such calls are not divided into classes by their maximum length. The result is false for
+/// ragged segments, for a maximum length of 0, and if `k` exceeds [`MAX_K_FOR_SHORT_ROW_CLASS`].
 ///
 /// While its sequences are still short, an inference server makes these calls with every maximum length from
 /// 1 to `k`. One class per power of two would more than double the number of classes that the server needs.
@@ -153,7 +156,8 @@ const fn length_kind_name(problem: &Problem) -> &'static str {
 /// The name of the fast path in stored tables.
 pub(super) const FAST_PATH_NAME: &str = "usual";
 
-/// Returns the stored name of the serving kernel's path that supports a call.
+/// Returns the stored name of the path that the call's arguments would allow in the serving kernel, whether
+/// or not that kernel runs.
 const fn path_name(problem: &Problem) -> &'static str {
     if problem.supports_fast_path { FAST_PATH_NAME } else { "general" }
 }
@@ -167,6 +171,7 @@ fn option_names(problem: &Problem) -> impl Iterator<Item = &'static str> {
         ("mapped_indices", problem.auxiliary_launches == AuxiliaryLaunches::MapIndices),
         ("in_kernel", has_other_options && problem.has_options),
         ("in_further_launches", has_other_options && !problem.has_options),
+        // The call has a mask, or skips −∞.
         ("absent_keys", problem.excludes_keys),
         ("by_magnitude", problem.is_by_magnitude),
         ("strided", problem.load_method == LoadMethod::Strided),

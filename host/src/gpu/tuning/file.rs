@@ -116,8 +116,9 @@ impl Table {
 fn acquire_lock(lock_path: &Path, table_path: &Path) -> io::Result<File> {
     let file = match File::create_new(lock_path) {
         Ok(new_file) => {
-            // The lock file is never removed, so everyone who may use the table must be able to open it. An
-            // error is ignored, because this process can lock the file anyway.
+            // The lock file is never removed, so everyone who may use the table must be able to open it. It
+            // therefore gets the table's permissions. If that fails, or the table does not exist yet, this
+            // process can still lock the file.
             let _ = fs::metadata(table_path).and_then(|metadata| copy_permissions(&new_file, &metadata));
             new_file
         }
