@@ -117,7 +117,7 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
     ///
     /// * With 16-bit or 32-bit keys and `k` up to 4,096, the selection kernel applies the options itself. The
     ///   exceptions are [`tie_counts`](Self::tie_counts), `keys_pitch`, and selection along an axis other
-    ///   than the last, for which see below.
+    ///   than the last. The last two points cover such axes.
     /// * With 8-bit keys in rows of up to 256 keys, `by_magnitude` and `SortedByIndex` need no workspace if
     ///   there are no other options and the host knows the length and `k`.
     /// * For a few long rows of 16-bit or 32-bit keys, `by_magnitude`, `kth_keys` and `better_counts` need no
@@ -215,10 +215,11 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
         env.engine.prepare(&self.call, &Self::spec(env))
     }
 
-    /// Returns the contract and the backend choice of `env` as plain data.
+    /// Returns the contract and the backend choice of `env`, without the type parameters of `env`.
     ///
-    /// In a strict environment that may use a GPU, it is a compile error if the request is unsupported on any
-    /// of the target architectures.
+    /// This method also makes a compile-time check, unless `env` is lenient or never uses a GPU. Compilation
+    /// fails if, on one of the target architectures, no allowed backend supports the segment length that `S`
+    /// declares.
     pub(crate) fn spec<
         E: Engine<M>,
         R: Requirements,

@@ -166,6 +166,7 @@ impl GroupedRouter {
             Activation::SqrtSoftplus => Scoring::SqrtSoftplus,
             Activation::Identity => Scoring::Precomputed,
         };
+        // The engines write `u32` indices. The `u32::MAX` of a padding token then reads as −1.
         let experts = M::cast_mut::<i32, u32>(experts_out.into_view_mut());
         self.new_routing(logits, tokens, scoring, experts, weights_out.into_view_mut())
     }
@@ -203,7 +204,8 @@ impl GroupedRouter {
         }
     }
 
-    /// Validates the configuration, and converts it to the form that the engines use.
+    /// Validates the configuration, and converts it to the shape that the engines use. If every group is
+    /// selected, that shape has a single group.
     fn checked_shape(self) -> Result<RouterShape, Error> {
         let checked_range = |argument, value: usize, lo: u32, hi: u32| match u32::try_from(value) {
             Ok(value) if (lo..=hi).contains(&value) => Ok(value),
@@ -237,7 +239,9 @@ pub struct Routing<'i, 'o, M: Memory> {
     experts: M::ViewMut<'o, u32>,
     weights: M::ViewMut<'o, f32>,
     config: RouterConfig,
+    /// A buffer whose first element is the number of tokens to route. All later tokens are padding.
     unpadded_tokens: Option<IntView<'i, M>>,
+    /// One flag per token, which is nonzero for a padding token.
     padding_flags: Option<M::View<'i, u8>>,
     /// The row stride of both outputs, if the caller has set one.
     pitch: Option<usize>,
@@ -248,7 +252,8 @@ impl<'o> Routing<'_, 'o, HostMemory> {
     /// Also writes the softmax by which the experts are selected, so that the Python package does not have to
     /// recompute it in its backward pass.
     ///
-    /// A token gets zeros if its largest logit is infinite, or if `k` is 0. A padding token may get zeros.
+    /// `out` has the shape `[tokens, experts]`. A token gets zeros if its largest logit is infinite, or if
+    /// `k` is 0. A padding token may get zeros.
     #[doc(hidden)]
     pub fn softmax_out(self, out: impl Output<'o, Elem = f32, Memory = HostMemory>) -> Self {
         Self { softmax_out: Some(out.into_view_mut()), ..self }
@@ -392,7 +397,7 @@ impl<'i, 'o, M: Memory> Routing<'i, 'o, M> {
         self.pitch.unwrap_or(self.router.k)
     }
 
-    /// Checks the configuration and the lengths of all buffers.
+    /// Checks the configuration, the number of tokens, the pitch and the lengths of all buffers.
     fn validate(&self) -> Result<RouterShape, Error> {
         let &Self {
             router,

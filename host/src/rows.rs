@@ -1,5 +1,6 @@
-//! Validation of equal-length rows, their `k` and their mask. Jobs need these checks to size their
-//! intermediate buffers, which they do before any selection has validated the arguments.
+//! Validation of equal-length rows, their `k` and their mask. A [job](crate::Job) such as sampling needs
+//! these checks if it sizes its intermediate buffers before a selection has validated the arguments, or if it
+//! runs no selection.
 
 use crate::args::{ArgSource, LIMIT, LoweredArg};
 use crate::call::{SegmentLayout, SizeRule};
@@ -14,11 +15,13 @@ use crate::validate::{
 };
 
 /// Returns `[rows, length]`, after checking that `segments` are rows of one length that the host knows, and
-/// that the key buffer holds all of them.
+/// that the key buffer holds all of them. This checks neither the rows' starts, nor that the element stride
+/// is nonzero.
 pub(crate) fn checked_dimensions<K: Key, M: Memory>(
     segments: Segments<'_, K, M, WholeBuffer>,
 ) -> Result<[usize; 2], Error> {
     let (keys, layout, stride) = segments.lower();
+    // With `ends`, or with a `next_n` above 1, the rows can differ in length.
     let SegmentLayout::Rows {
         count,
         size,
@@ -30,6 +33,7 @@ pub(crate) fn checked_dimensions<K: Key, M: Memory>(
         return Err(Error::NotRows);
     };
     let ArgSource::Immediate(length) = size.source else { return Err(Error::NotRows) };
+    // A cluster width of 1 checks only the general limit on the number of segments.
     let rows = checked_segment_count(count, 1)?;
     let length = checked_segment_size(None, length, size.lo, size.hi)?;
     let required_len = elements_spanned_by_rows(rows, pitch.unwrap_or(length) as u64, length as u64, stride);
@@ -37,21 +41,22 @@ pub(crate) fn checked_dimensions<K: Key, M: Memory>(
     Ok([rows as usize, length])
 }
 
-/// The input of a job whose output rows have the same length as its input rows.
+/// The input rows of a job. Only a job whose output rows are as long as its input rows can work in place.
 #[derive(Clone, Copy)]
 pub(crate) enum InputRows<'i, K: Key, M: Memory> {
-    /// The input has a buffer of its own.
+    /// The input is separate from the output.
     OutOfPlace(Segments<'i, K, M, WholeBuffer>),
     /// The input is in the output buffer, and has the shape `[rows, length]`.
     InPlace([usize; 2]),
 }
 
 impl<K: Key, M: Memory> InputRows<'_, K, M> {
-    /// Validates the rows, and returns `[rows, length]`.
+    /// Validates the rows, and returns `[rows, length]`. Unlike [`checked_dimensions`], this rejects an
+    /// element stride of 0. For rows in place, the caller must check the length of the buffer.
     pub(crate) fn dimensions(self) -> Result<[usize; 2], Error> {
         match self {
             Self::OutOfPlace(rows) => match rows.lower() {
-                // The third member is the element stride.
+                // The third element of the tuple is the element stride.
                 (_keys, _layout, 0) => Err(Error::ZeroStride),
                 _ => checked_dimensions(rows),
             },
@@ -63,8 +68,8 @@ impl<K: Key, M: Memory> InputRows<'_, K, M> {
     }
 }
 
-/// Returns `k` if it is an immediate, and otherwise its upper bound. If `k` is in a buffer, this checks the
-/// bounds and the length of the buffer, but not the values.
+/// Returns `k` if it is a scalar that the host knows, and otherwise its upper bound. If `k` is in a buffer,
+/// this checks the bounds and the length of the buffer, but not the values.
 pub(crate) fn checked_max_k<M: Memory>(
     LoweredArg { source, lo, hi }: LoweredArg<'_, M>,
     segment_count: usize,
@@ -79,6 +84,7 @@ pub(crate) fn checked_max_k<M: Memory>(
 }
 
 /// Checks that `mask` and its row map are large enough for `segment_count` segments of the declared lengths.
+/// Also rejects a mask of booleans, and a mask that was built for other lengths.
 pub(crate) fn check_mask_size<M: Memory>(
     mask: Option<Mask<'_, M>>,
     segment_count: usize,

@@ -78,7 +78,8 @@ enum DeclaredLayout<'a, M: Memory> {
     Lowered(SegmentLayout<'a, M>),
 }
 
-/// Marks segments whose only compile-time length bound is the general limit of 2^31 − 1 keys.
+/// Marks segments whose only compile-time length bound is the general limit of 2^31 − 1 keys. The segments
+/// need not span their whole buffer.
 #[derive(Clone, Copy, Debug)]
 pub struct WholeBuffer(());
 
@@ -209,6 +210,7 @@ impl<'a, K: Key, M: Memory> Segments<'a, K, M, WholeBuffer> {
             ) => {
                 *max_length = Some(keys.widen());
             }
+            // The `size` of rows already has an upper bound. Only `lower` creates a `SegmentLayout::Axis`.
             DeclaredLayout::Lowered(SegmentLayout::Rows { .. } | SegmentLayout::Axis { .. }) => {}
         }
         self
@@ -301,8 +303,9 @@ impl<'a, K: Key, M: Memory, S: SizeArg<'a, M>> Segments<'a, K, M, S> {
         self
     }
 
-    /// Requires each row with a [start](Self::starts) to end within `keys` keys, instead of within the pitch.
-    /// This is for the Python package, whose array views may have overlapping rows.
+    /// Requires each row with a [start](Self::starts) to have a start plus length of at most `keys`. By
+    /// default, the limit is the number of keys that fit in the pitch. This is for the Python package, whose
+    /// array views may have overlapping rows.
     #[doc(hidden)]
     #[must_use]
     pub fn starts_within(mut self, keys: usize) -> Self {
@@ -333,15 +336,19 @@ impl<'a, K: Key, M: Memory, S: SizeArg<'a, M>> Segments<'a, K, M, S> {
     pub fn ends<T: Integer>(mut self, ends: impl Input<'a, Elem = T, Memory = M>) -> Self {
         if let DeclaredLayout::Lowered(SegmentLayout::Rows { size, pitch, size_rule, .. }) = &mut self.layout
         {
-            let mut hi = size.hi;
+            let mut max_end = size.hi;
             if let ArgSource::Immediate(length) = size.source {
-                hi = length.max(0);
+                max_end = length.max(0);
                 // An immediate size is also the default pitch, so record the pitch before the size is
                 // replaced. The cast may truncate a huge size, but validation then rejects that size as a
                 // bound.
-                pitch.get_or_insert(hi as usize);
+                pitch.get_or_insert(max_end as usize);
             }
-            *size = LoweredArg { source: ArgSource::Sequence(T::int_view::<M>(ends.into_view())), lo: 0, hi };
+            *size = LoweredArg {
+                source: ArgSource::Sequence(T::int_view::<M>(ends.into_view())),
+                lo: 0,
+                hi: max_end,
+            };
             size_rule.are_ends = true;
         }
         self
@@ -423,7 +430,8 @@ impl<'a, K: Key, M: Memory, S> Segments<'a, K, M, S> {
                 (keys, equal_length_rows(outer, length, Some(pitch), max_length), element_stride)
             }
             DeclaredLayout::Axis { shape: [outer, length, inner], max_length } => {
-                // Adjacent keys of a segment are `inner` array elements apart.
+                // Adjacent keys of a segment are `inner` array elements apart. An `inner` of 0 gives no
+                // segments, and must not turn into the invalid stride 0.
                 let key_stride = element_stride.saturating_mul(inner.max(1));
                 let [outer, length, inner] = [outer, length, inner].map(|size| size as i128);
                 let max_length = max_length.unwrap_or(LIMIT.into());

@@ -79,9 +79,10 @@ pub enum EnginePlan {
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct CpuPlan {
-    /// The number of worker threads.
+    /// The number of threads that the engine has. A small call may use fewer.
     pub threads: usize,
-    /// Whether a segment is long enough to be split among several threads.
+    /// Whether several threads work on one segment. They do so only if the segment is long, and holds more
+    /// than one thread's share of all keys.
     pub splits_segments: bool,
     /// The algorithm that is used for the longest segment.
     pub strategy: CpuStrategy,
@@ -101,7 +102,7 @@ pub struct CpuPlan {
 #[cfg_attr(feature = "serde", derive(serde::Serialize), serde(rename_all = "snake_case"))]
 #[non_exhaustive]
 pub enum CpuStrategy {
-    /// There is nothing to write.
+    /// No items are selected, for example because `k` is 0.
     Nothing,
     /// All keys are selected, because the upper bound of `k` is at least the length of the longest segment.
     SelectAll,
@@ -115,7 +116,8 @@ pub enum CpuStrategy {
     /// keys need no threshold.
     ///
     /// This is faster than `Delegates` if `k` is more than 1/32 of the segment, or more than about 1/256 of a
-    /// segment of at least 64 KiB.
+    /// segment of at least 64 KiB. The plan also reports `Direct` for a long segment to which options such as
+    /// a mask are applied as it is read, and for [routing](crate::routing).
     Direct,
     /// Radix histograms of 16 bits per pass find the k-th key of a long row, without listing the items. This
     /// is used for [sparsification](crate::sparsity).

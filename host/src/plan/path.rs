@@ -24,19 +24,22 @@ pub enum KernelPath {
     /// An argument prevents the use of the fast path.
     RuledOut(Obstacle),
     /// The call qualifies for the fast path, but the planner expects another kernel to be faster for this
-    /// shape, or a tuning table selects another kernel.
+    /// shape, or a tuning table selects another kernel. A call whose kernel reads strided segments in place
+    /// always reports this value, whether or not it qualifies.
     Other,
-    /// The job has its own kernel, as routing and sampling from a whole vocabulary do.
+    /// The operation runs its own kernel instead of a selection kernel. Examples are routing, and sampling
+    /// from a whole vocabulary.
     OfJob,
 }
 
-/// An argument that prevents a call from taking the fast path.
+/// An argument or an engine setting that prevents a call from taking the fast path, or from using the prefill
+/// kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Obstacle {
-    /// A description of the argument that applies to both Rust and Python.
+    /// The argument or setting, in words that suit both the Rust and the Python API.
     pub argument: &'static str,
-    /// What the fast path requires instead.
+    /// What the fast path or the prefill kernel requires instead.
     pub needed: &'static str,
 }
 

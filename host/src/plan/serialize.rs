@@ -1,8 +1,8 @@
 //! Helpers that serialize plans for logs and tools (feature `serde`).
 //!
 //! Structs are serialized with their field names, and values such as the key type as the text that a printed
-//! plan shows. The names and the order of fields and variants are a stable format. The wording of `why`,
-//! `worker` and `width_reason` may change.
+//! plan shows. The names and the order of fields and variants are a stable format. The text in the fields
+//! `why`, `worker` and `width_reason` may change.
 
 use super::Waves;
 use core::fmt::Display;

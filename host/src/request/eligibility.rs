@@ -85,10 +85,10 @@ impl<'i, 'o, K: Key, M: Memory, S, O> Request<'i, 'o, K, M, S, O> {
     /// ```
     ///
     /// As with a [`mask`](Self::mask), the GPU engine copies the keys to the
-    /// [workspace](Self::workspace_bytes) if `k` is above 4,096 or the keys have 8 or 64 bits. It also copies
-    /// many rows of up to 1,024 keys if it has a workspace and expects the copy to be faster. A few long rows
-    /// of 16-bit or 32-bit keys need no copy, unless the call has other options or sorts more than 2,048
-    /// items.
+    /// [workspace](Self::workspace_bytes) if `k` is above 4,096 or the keys have 8 or 64 bits. For a batch of
+    /// many rows of up to 1,024 keys each, the engine also makes the copy if it has a workspace and expects
+    /// that to be faster. A few long rows of 16-bit or 32-bit keys need no copy, unless the call has other
+    /// options or sorts more than 2,048 items.
     pub fn by_magnitude(mut self) -> Self {
         self.call.eligibility.by_magnitude = true;
         self

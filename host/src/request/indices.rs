@@ -20,6 +20,7 @@ impl<I: Index> WithIndices for KeysAndIndices<I> {}
 
 mod sealed {
     pub trait Sealed {
+        /// Whether the index type of the output is unsigned.
         const IS_UNSIGNED: bool;
     }
     impl<I: super::Index> Sealed for super::Indices<I> {

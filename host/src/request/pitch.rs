@@ -26,9 +26,9 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
     /// Sets the row stride of the outputs, in elements. The default is the upper bound of `k`.
     ///
     /// If there is more than one segment, the pitch must be at least the upper bound of `k`. With
-    /// `without_fill`, the length of the longest segment is enough if that is smaller. This refers to the
-    /// declared maximum length, not the actual data. For ragged segments it is `max_length`, or the size of
-    /// the whole key buffer if you did not set one.
+    /// `without_fill`, the declared maximum segment length is enough if that is smaller. The actual lengths
+    /// do not count. For ragged segments, the declared maximum is `max_length`, or the size of the whole key
+    /// buffer if you did not set one.
     ///
     /// The pitch does not apply to k-th keys, which always take one element per segment.
     pub fn output_pitch(mut self, elements: usize) -> Self {

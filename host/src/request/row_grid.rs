@@ -14,9 +14,9 @@ impl<'i, K: Key, S: Argument<'i, HostMemory>, O> Request<'i, '_, K, HostMemory, 
     /// Works like [`run`](Self::run), for rows of equal length that are not evenly spaced. This method is for
     /// the Python package, and may change.
     ///
-    /// The rows form a multidimensional grid. `dimensions` has the `[size, stride]` of each of its
-    /// dimensions, innermost first, with the strides in elements. They replace the request's own pitch, which
-    /// should be 0.
+    /// The *row grid* consists of the view's leading dimensions, which together number the rows. `dimensions`
+    /// has the `[size, stride]` of each one, innermost first. The strides are in elements, and replace the
+    /// request's own pitch, which should be 0.
     ///
     /// # Errors
     ///

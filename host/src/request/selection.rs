@@ -32,9 +32,9 @@ use core::marker::PhantomData;
 /// The results of segment `i` start at element `i × pitch` of each output buffer. The pitch is the upper
 /// bound of `k`, unless you set [`output_pitch`](Request::output_pitch).
 ///
-/// Each segment yields min(`k`, length) items, or fewer with a mask. The rest of its output row is
-/// [padded](Request::without_fill) with the worst possible key, and with an index or payload that has all
-/// bits set.
+/// Each segment yields min(`k`, length) items, or fewer if an option such as a mask excludes keys. The rest
+/// of its output row is [padded](Request::without_fill) with the worst possible key, and with an index or
+/// payload that has all bits set.
 pub fn select<'i, G: IntoSegments<'i>>(
     direction: Direction,
     segments: G,
@@ -107,6 +107,7 @@ impl<'i, K: Key, M: Memory, S> Selecting<'i, K, M, S> {
         let (keys, layout, element_stride) = self.segments.lower();
         let mut call =
             Call { element_stride, keys_out, payload, ..Call::new(keys, layout, self.direction, self.k) };
+        // Output rows are padded by default. A request for only the k-th keys has no such rows.
         if call.writes_items() {
             call.fill_mode = FillMode::Default;
         }

@@ -114,7 +114,8 @@ pub trait Insert<State: Sealed>: Sealed {
     type Out: Sealed;
 }
 
-/// Implemented for each valid pair of a determinism level and a tie-break. This trait is sealed.
+/// Implemented for each valid pair of a determinism level and a tie-break, and for the absence of both. This
+/// trait is sealed.
 #[diagnostic::on_unimplemented(
     message = "determinism `{Self}` and tie-break `{T}` do not make a request",
     label = "no determinism and tie-break that go together",
@@ -128,7 +129,7 @@ pub trait PairsWith<T: Sealed>: Sealed {
     const PAIR: Option<(plain::Determinism, plain::TieBreak)>;
 }
 
-/// Implemented for each set of slots that forms a valid contract. This trait is sealed.
+/// Implemented for each [`Given`] whose tokens are a valid combination. This trait is sealed.
 pub trait Selection: Sealed {
     // This default improves the error for a user who tries to implement the trait. The compiler then only
     // says that the trait is sealed, and does not ask for the hidden constant.
@@ -209,7 +210,7 @@ impl Requirements for () {
     const OVERRIDES: ContractOverrides = <Nothing as Selection>::OVERRIDES;
 }
 
-/// Lets each token be passed without a tuple, with the same meaning as `(token,)`.
+/// Lets each of the listed tokens be passed without a tuple, with the same meaning as `(token,)`.
 macro_rules! impl_requirements_for_tokens {
     ($($token:ident)*) => {$(
         impl tuples::Sealed for token::$token {}

@@ -1,4 +1,4 @@
-//! Tokens that specify determinism, tie-breaking and output order.
+//! Tokens (unit structs) that specify determinism, tie-breaking and output order.
 //!
 //! A determinism level and a tie-break control *which* items are selected. Specify both or neither. An output
 //! ordering controls the *order* in which the items are written.
@@ -23,6 +23,8 @@ mod sealed {
     pub trait Sealed {}
 }
 
+/// Defines a unit struct for each token. `$kind` names both the token's trait in [`axis`], and the run-time
+/// enum of `$value`.
 macro_rules! define_tokens {
     ($($(#[$doc:meta])* $token:ident: $kind:ident = $value:expr;)*) => {$(
         $(#[$doc])*
@@ -35,6 +37,8 @@ macro_rules! define_tokens {
     )*};
 }
 
+/// Defines the trait that the tokens of one *axis* implement. The axes of a contract are determinism,
+/// tie-break and output ordering.
 macro_rules! define_axis_trait {
     ($(#[$doc:meta])* $trait:ident, $value:ty) => {
         $(#[$doc])*
@@ -61,7 +65,8 @@ mod axis_traits {
     }
 }
 
-/// One trait for each category of token, for code that is generic over requirements.
+/// One trait for each *axis* of a contract (determinism, tie-break and output ordering), for code that is
+/// generic over requirements.
 pub mod axis {
     pub use super::axis_traits::{Determinism, OutputOrdering, TieBreak};
 }

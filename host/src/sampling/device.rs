@@ -1,7 +1,8 @@
 //! Sampling from logits in device memory. A call takes one of two paths:
 //!
 //! * The *sorted path* selects the candidates into the workspace, and a second kernel samples from them.
-//! * The *search* is a single kernel that reads whole rows, and needs no workspace.
+//! * The *search* is a single kernel that reads whole rows, and finds the survivors without sorting. It needs
+//!   no workspace.
 //!
 //! If the call writes log-probabilities over the whole vocabulary, a log-softmax kernel follows either path.
 //!
@@ -83,15 +84,16 @@ pub(super) fn lower_logit_rows<'s, K: Logit>(
 
 /// Adds a mask to `logit_rows`.
 ///
-/// A mask that has no rows gets the address 0, so that it is not read. If a row map refers to a row of such a
-/// mask, all tokens are removed.
+/// `eligibility` is the mask as `bind_mask` or an `IdMask` describes it. A mask that has no rows gets the
+/// address 0, so that it is not read. If a row map assigns a row of such a mask to a row of logits, the
+/// kernel removes all tokens of that row.
 pub(super) const fn with_mask(logit_rows: LogitRows, eligibility: Eligibility) -> LogitRows {
     let mask = if eligibility.rows.count > 0 { eligibility.mask } else { 0 };
     LogitRows { mask, mask_rows: eligibility.rows, ..logit_rows }
 }
 
-/// Returns the public plan of a sampling or filtering call that takes the search. That kernel reads whole
-/// rows to find each row's *cutoff*, the last token that survives the filters.
+/// Returns the public plan of a sampling or filtering call that takes the search. The search kernel reads
+/// whole rows to find each row's *cutoff*, which identifies the last token that top-k and top-p keep.
 pub(super) fn cutoff_search_plan<K: Logit>(
     gpu_plan: GpuPlan,
     [rows, length, max_k, output_pitch]: [usize; 4],
@@ -117,10 +119,11 @@ fn is_search_faster_than_sort(
     SamplingShape { rows, length, max_k }: SamplingShape,
     filters: BisectedFilters,
 ) -> bool {
-    /// Sorting more candidates per row takes longer than a bisection, even if there are few rows.
+    /// Sorting more than this many candidates per row takes longer than a search, even if there are few rows.
     const MAX_K_FOR_FAST_SORT: usize = 768;
-    // Short rows are searched by bisection. Its steps depend on each other, so it takes several microseconds
-    // even on an idle GPU. In that time, an SM can sort and sample from the following number of candidates.
+    // The search of a short row is a bisection. Each step depends on the previous one, so the search takes
+    // several microseconds even on an idle GPU. In that time, an SM can sort and sample from the following
+    // number of candidates.
     let break_even_candidates_per_sm = match filters {
         BisectedFilters { has_top_k: true, has_top_p: true, .. } => 1024,
         BisectedFilters { has_top_k: true, .. } => 512,
@@ -225,8 +228,9 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
     fn prepare_on(&self, gpu: &Gpu, _: Contract) -> Result<(), Error> {
         let shape = self.validate()?;
         let prefers_sort = self.preferred_search_launch(gpu, shape)?.is_none();
-        // For short rows, load both paths, because the call that is captured later may have a different `k`.
-        // Load the sorted path even if the workspace is too small, because the caller may provide it later.
+        // For short rows (see `may_sort_or_search`), load both paths, because the call that is captured later
+        // may have a different `k`. Load the sorted path even if the workspace is too small, because the
+        // caller may provide it later.
         let may_take_either_path = self.may_sort_or_search(shape);
         if prefers_sort || may_take_either_path {
             self.sorted_path_plan(gpu, shape)?.prepare(gpu)?;
@@ -247,8 +251,9 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
         self.needs_log_softmax().then(|| log_softmax_launch::<K>(gpu, [rows, length]))
     }
 
-    /// Returns whether the same call could take either path if it had a different `k` or number of rows. That
-    /// is the case for short rows, unless an option decides the path.
+    /// Returns whether the rows are *short*, with at most [`MAX_SORTED_CANDIDATES`] logits, and no option
+    /// decides the path. The faster path then depends on `k` and the number of rows, so the kernels of both
+    /// paths are loaded.
     fn may_sort_or_search(&self, shape: SamplingShape) -> bool {
         !self.must_sort() && shape.length <= MAX_SORTED_CANDIDATES && !self.filters.needs_vocabulary_weight()
     }
@@ -260,8 +265,8 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
         gpu: &Gpu,
         shape: SamplingShape,
     ) -> Result<Option<WholeRowLaunch>, Error> {
-        // Top-p over the vocabulary needs the weight of every logit. Computing these is most of a search's
-        // work, so sorting would save nothing.
+        // Top-p over the vocabulary needs the weight (unnormalised probability) of every token. Computing the
+        // weights is most of a search's work, so sorting would save nothing.
         let prefers_search = self.filters.needs_vocabulary_weight()
             || is_search_faster_than_sort(gpu, shape, self.bisected_filters(shape));
         let sorts = self.must_sort() || shape.max_k <= MAX_SORTED_CANDIDATES && !prefers_search;
@@ -307,6 +312,7 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
     }
 
     /// Returns which logit the sampling kernel passes to the log-softmax kernel that follows it.
+    /// [`PassedLogit`] explains the cases.
     const fn passed_logit(&self) -> PassedLogit {
         if !self.needs_log_softmax() {
             PassedLogit::None
@@ -330,9 +336,9 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
         let lowered_logits = self.input.logits.lower();
         let log_softmax = self.optional_log_softmax_launch(gpu, shape);
         let mut search = self.chosen_search_launch(gpu, shape)?;
-        // Kernels cannot be loaded during a capture. If the sorted path's selection turns out not to be
-        // loaded, short rows fall back to the search. After any one call on short rows, a graph can therefore
-        // capture a batch of any size.
+        // Kernels cannot be loaded during a capture. If `may_sort_or_search` holds and the kernels of the
+        // selection turn out not to be loaded, the call falls back to the search. Every such call loads the
+        // search's kernels, so after one eager call a graph can capture a batch of any size.
         let fallback_search =
             self.may_sort_or_search(shape).then(|| self.search_launch(gpu, shape)).transpose()?;
         let mut workspace = self.workspace.take();
@@ -429,9 +435,9 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
             // the mask, and `validate` has checked the lengths of the other buffers.
             Some(search) => unsafe { search.launch(&launch, params) }?,
             None => {
-                // SAFETY: the kernel takes one block per row, and runs after the selection has written the
-                // candidates. The selection has checked the size of the mask, and `validate` has checked the
-                // lengths of the other buffers.
+                // SAFETY: the current kernel is `SORTED_KERNEL`. It takes one block per row, and runs after
+                // the selection has written the candidates. The selection has checked the size of the mask,
+                // and `validate` has checked the lengths of the other buffers.
                 unsafe {
                     launch.launch(rows as u32, [params.threads, SamplingParams::REDUCTION_BYTES], &params)
                 }?
@@ -470,8 +476,8 @@ impl<'i, K: Logit> Sampling<'i, '_, K, DeviceMemory> {
 
 impl FilterSettings<'_, DeviceMemory> {
     /// Returns the filters whose cutoffs the search may have to find, in a row of `length` logits with up to
-    /// `max_k` candidates. The kernel for short rows finds each cutoff by bisection, so these filters
-    /// determine how long it takes.
+    /// `max_k` candidates. A filter's *cutoff* identifies the last token that the filter keeps. The kernel
+    /// for short rows finds each cutoff by bisection, so these filters determine how long that kernel takes.
     pub(super) fn bisected_filters<K: Logit>(&self, length: usize, max_k: usize) -> BisectedFilters {
         let may_have_top_k = max_k < length || !matches!(self.k.source, ArgSource::Immediate(_));
         // A single candidate is simply the best token, which is found without bisection.

@@ -87,7 +87,8 @@ impl<'i, M: Memory> FilterSettings<'i, M> {
 /// The filter settings of one row, read from host memory.
 #[derive(Clone, Copy)]
 pub(super) struct RowFilterSettings {
-    /// The row's temperature, min-p and top-p. The rule's `best_logit` is not set yet.
+    /// The row's temperature, min-p and top-p. The caller must fill in `best_logit` once the selection has
+    /// found it.
     pub(super) sampling_rule: SamplingRule,
     /// The maximum number of candidates, which is the row length if top-k is disabled.
     pub(super) k: u32,
@@ -102,7 +103,8 @@ impl FilterSettings<'_, HostMemory> {
         }
         let LoweredArg { source, lo, hi } = self.k;
         let is_per_row = matches!(source, ArgSource::Sequence(_));
-        // In both of these cases every `k` is valid, because one that is out of range disables top-k.
+        // A `k` that is out of range is no error if it is a scalar or its bounds allow 0. It then disables
+        // top-k.
         if matches!(source, ArgSource::Immediate(_)) || self.may_disable_top_k() {
             return Ok(());
         }

@@ -96,7 +96,8 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
         let inputs = self.inputs_with_id_masks(id_masks.as_ref());
         let top_tokens = TopTokens::new(&settings, length, self.must_sort())?;
         let top_tokens = top_tokens.run_selection(engine, inputs.for_sampling, length)?;
-        // The selection has not validated the rows whose `k` is 0, but the log-softmax reads them.
+        // A selection does not validate the rows whose `k` is 0, but the log-softmax visits every row. Here
+        // `k` is 0 only if the rows are empty.
         if self.needs_log_softmax() && settings.iter().any(|row| row.k == 0) {
             inputs.for_log_softmax.check_every_row(rows)?;
         }
@@ -118,6 +119,7 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
             for (row, result) in (first_row..).zip(results) {
                 match self.sample_row(row, settings[row], shape, inputs, &top_tokens, &mut scratch) {
                     Ok(sampled) => *result = sampled,
+                    // End this task. `set` fails harmlessly if another task has already stored an error.
                     Err(error) => return drop(first_error.set(error)),
                 }
             }
@@ -151,7 +153,8 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
         Ok(())
     }
 
-    /// Checks the ids, and builds their masks. Returns `None` if no column is empty.
+    /// Checks the ids, and builds the masks that exclude the *empty* columns, whose id is −1. Returns `None`
+    /// if no column is empty.
     fn build_id_masks(
         &self,
         SamplingShape { rows, length, .. }: SamplingShape,
@@ -185,8 +188,11 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
         }
     }
 
-    /// Samples the token of one row. The row's sorted candidates are enough if `top_tokens` has all of them,
-    /// and top-p does not apply to the whole vocabulary. Otherwise the whole row is read.
+    /// Samples the token of one row, and computes its log-probability if the call writes one.
+    ///
+    /// With several candidates, sampling reads the whole row unless `top_tokens` has all of them, and top-p
+    /// does not apply to the whole vocabulary. A log-probability over the vocabulary also reads the whole
+    /// row.
     fn sample_row(
         &self,
         row: usize,
@@ -209,14 +215,15 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
         };
         let needs_vocabulary_weight = self.filters.needs_vocabulary_weight() && rule.top_p < 1.0;
         let vocabulary_log_probability = |logit: f32| {
-            // A mask may have hidden the row's largest logit from the selection.
+            // Pass the row's largest logit to save the log-softmax a pass. With a mask it is unknown, because
+            // the mask may have hidden it from the selection.
             let max_logit = self.input.mask.is_none().then_some(rule.best_logit);
             let temperature = 1.0;
             let mut log_probability = [logit];
             inputs.for_log_softmax.row(row, length).log_softmax(max_logit, temperature, &mut log_probability);
             log_probability[0]
         };
-        let RaceWinner { token, logit, survivor_count_and_weight } =
+        let RaceWinner { token: column, logit, survivor_count_and_weight } =
             match (k, top_tokens.sorted_candidates(row, k)) {
                 // A row without a token may still contain NaNs, which make its log-probability NaN.
                 (0, _) if among == Some(Among::Vocabulary) => {
@@ -247,8 +254,9 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
         let log_probability = match among {
             Some(Among::Survivors) => rule.log_probability(logit, survivor_weight),
             Some(Among::Vocabulary) => vocabulary_log_probability(logit),
+            // The call writes no log-probability, so this value is not used.
             None => 0.0,
         };
-        Ok(SampledToken { token: self.ids.token_id(row, token), log_probability, survivor_count_and_weight })
+        Ok(SampledToken { token: self.ids.token_id(row, column), log_probability, survivor_count_and_weight })
     }
 }

@@ -31,6 +31,8 @@ fn check_token_id(id: i128) -> Result<(), Error> {
 impl<M: Memory> TokenIds<'_, M> {
     /// Checks the offset and the length of the id buffer. The ids themselves are not read.
     pub(super) fn validate(&self, dimensions @ [_, length]: [usize; 2]) -> Result<(), Error> {
+        // Without ids, the largest id is the offset plus the last column. With ids, only the offset itself
+        // can be checked here.
         let last_column = if self.column_ids.is_some() { 0 } else { length.saturating_sub(1) };
         check_token_id(self.offset as i128 + last_column as i128)?;
         self.column_ids.map_or(Ok(()), |ids| ids.check_buffer_len(dimensions))
@@ -47,7 +49,8 @@ impl TokenIds<'_, HostMemory> {
             let [min_id, max_id] = dispatch(MinMaxIdOp(ids));
             let is_valid = valid_ids.contains(&min_id) && valid_ids.contains(&max_id);
             if !is_valid && let Some(&id) = ids.iter().find(|id| !valid_ids.contains(id)) {
-                // Report the first invalid id.
+                // Report the first invalid id. A negative id is reported without the offset, which could make
+                // it valid.
                 check_token_id(i128::from(id) + if id < 0 { 0 } else { self.offset as i128 })?;
             }
             has_empty_columns |= min_id == NO_ID;

@@ -62,11 +62,11 @@
 //! The engine has two ways to find the survivors. It can select and sort the candidates, or it can search the
 //! whole row in a few passes without sorting. Both ways give the same token, and the engine chooses the
 //! faster one. It sorts when there are few candidates, and searches when there are more than 4,096 or when
-//! they make up a large part of a short row. A GPU also searches when top-p applies to the whole vocabulary.
+//! they make up a large part of the row. A GPU also searches when top-p applies to the whole vocabulary.
 //!
 //! A GPU needs a [`workspace`](Sampling::workspace) to sort, and falls back to searching if the workspace is
-//! missing or too small. The exception is a call with [`survivors`](Sampling::survivors), which always sorts
-//! and so requires a workspace.
+//! missing or too small. A call with [`survivors`](Sampling::survivors) always sorts, on every engine, and so
+//! requires a workspace on a GPU.
 
 // `host` and `device` run a `Sampling` call, and `filtering` and `log_softmax` are the other two calls.
 // `filter_settings`, `parameter` and `ids` hold and validate the arguments. `top_tokens` selects the
@@ -107,8 +107,8 @@ use ids::TokenIds;
 /// logits would depend on the engine and the batch, and so would the sampled token.
 const SELECTION_SPEC: EnvSpec = EnvSpec { contract: Contract::DEFAULT, backend: BackendOverride::Automatic };
 
-/// The largest number of candidates that the engine sorts when it could search instead. A single thread
-/// block can sort this many.
+/// The largest number of candidates per row that an engine sorts when it could
+/// [search](self#sorting-or-searching) instead. A single thread block can sort this many.
 const MAX_SORTED_CANDIDATES: usize = 4096;
 
 /// The seed and position that determine the random numbers of a row.
@@ -269,7 +269,7 @@ struct SamplingShape {
     max_k: usize,
 }
 
-/// The logits and their optional mask, which together are the input of the selection.
+/// The rows of logits and their optional mask.
 #[derive(Clone, Copy)]
 struct MaskedLogits<'i, K: Logit, M: Memory> {
     logits: Segments<'i, K, M, WholeBuffer>,
@@ -444,14 +444,16 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
         matches!(self.log_probabilities, Some((Among::Vocabulary, _)))
     }
 
-    /// Runs the checks that read no buffer, and therefore apply to both host and device memory.
+    /// Runs the checks that read no buffer, and therefore apply to both host and device memory. The element
+    /// stride is checked later, by the selection or when a GPU's search is planned. So is the mask of a call
+    /// without ids.
     fn validate(&self) -> Result<SamplingShape, Error> {
         let [rows, length] = checked_dimensions(self.input.logits)?;
         let max_k = self.filters.checked_max_k([rows, length])?;
         self.ids.validate([rows, length])?;
         if self.ids.column_ids.is_some() {
-            // With ids, the caller's mask may be combined with the empty columns into an `IdMask`. The
-            // selection then sees only that mask, so the caller's must be checked here.
+            // With ids, the selection may get an `IdMask` instead of the caller's mask, to exclude the empty
+            // columns (id −1) as well. The caller's mask must therefore be checked here.
             check_mask_size(self.input.mask, rows, DeclaredLengths::Exactly(length))?;
         }
         self.seed.check_buffer_len(BufferName::Seeds, rows)?;
@@ -474,8 +476,8 @@ impl<'i, 'o, K: Logit, M: Memory> Sampling<'i, 'o, K, M> {
 }
 
 impl<'i, K: Logit, M: Memory> MaskedLogits<'i, K, M> {
-    /// Returns the selection of the `k` best logits and tokens of each row. NaNs rank last, so every token
-    /// that can be sampled comes before those that cannot.
+    /// Builds the selection of the `k` largest logits of each row. It writes their column indices, not their
+    /// ids, to `tokens`. NaNs rank last, so every token that can be sampled comes before those that cannot.
     fn selection_call<'o>(
         self,
         k: usize,

@@ -6,7 +6,8 @@ use crate::memory::{HostMemory, Memory};
 use crate::validate::check_buffer_len;
 use crate::validate::filters::{ParameterRange, check_parameter_range};
 
-/// A sampling parameter in any of its [forms](IntoParameter). Use it to choose the form at run time.
+/// A sampling parameter that is either a scalar or [read from a buffer](IntoParameter). Use this type to
+/// choose between the two at run time.
 #[derive(Clone, Copy)]
 pub struct Parameter<'a, T: Copy + 'a, M: Memory>(pub(super) ParameterSource<'a, T, M>);
 

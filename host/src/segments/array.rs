@@ -28,8 +28,9 @@ impl<'a, K: Key> Segments<'a, K, HostMemory, usize> {
     ///
     /// # Errors
     ///
-    /// Returns [`Error::ArrayLayout`] unless the elements occupy one contiguous block of memory and the rows
-    /// are evenly spaced. A slice that only drops whole rows at either end meets this condition.
+    /// Returns [`Error::ArrayLayout`] unless the elements occupy one contiguous block of memory, the rows are
+    /// evenly spaced, and no axis is reversed. A slice that only drops whole rows at either end meets these
+    /// conditions.
     ///
     /// For a slice with gaps, use [`array_slice`](Self::array_slice). The engine borrows one contiguous block
     /// of memory, but a view does not borrow its gaps, so other code could be writing to them.
@@ -56,7 +57,7 @@ impl<'a, K: Key> Segments<'a, K, HostMemory, usize> {
     /// # Errors
     ///
     /// Returns [`Error::BadSlice`] if the slice does not fit the array. Returns [`Error::ArrayLayout`] if
-    /// `array` itself has gaps, or if the rows of the slice are reversed or not evenly spaced.
+    /// `array` itself has gaps, if an axis of the slice is reversed, or if its rows are not evenly spaced.
     pub fn array_slice<D: Dimension>(
         array: &'a ArrayRef<K, D>,
         slice: impl SliceArg<D>,
@@ -73,6 +74,7 @@ impl<'a, K: Key> Segments<'a, K, HostMemory, usize> {
     /// `None` if the array has gaps.
     fn from_view<D: Dimension>(memory: Option<&'a [K]>, view: ArrayView<'_, K, D>) -> Result<Self, Error> {
         let shape = view.shape();
+        // An array without axes is one row of one key.
         let (&length, outer_shape) = shape.split_last().unwrap_or((&1, &[]));
         let row_count = outer_shape.iter().product::<usize>();
         if view.is_empty() {
@@ -87,6 +89,7 @@ impl<'a, K: Key> Segments<'a, K, HostMemory, usize> {
         let mut merged_rows = 1;
         // Skip the axes of size 1, whose strides are never used and may have any value.
         for axis in (0..shape.len()).rev().filter(|&axis| shape[axis] > 1) {
+            // A reversed axis has a negative stride, which `Segments` cannot describe.
             let axis_stride = usize::try_from(view.strides()[axis]).map_err(|_| layout_error())?;
             if axis == last_axis {
                 element_stride = axis_stride;
@@ -114,6 +117,7 @@ fn slice_fits_shape(slice: &[SliceInfoElem], shape: &[usize]) -> bool {
         match *element {
             SliceInfoElem::Index(index) => (-length..length).contains(&index),
             SliceInfoElem::Slice { start, end, step } => {
+                // An open end needs no check, so 0 stands in for it.
                 step != 0 && [start, end.unwrap_or(0)].iter().all(|index| (-length..=length).contains(index))
             }
             SliceInfoElem::NewAxis => true,

@@ -6,9 +6,10 @@
 //! list becomes the rank's candidates. If the ranks [exchange samples](super#how-it-works) first, only a
 //! prefix of the list does, and the length of that prefix depends on the keys.
 //!
-//! The buffer has one row per segment, which holds the candidates of all ranks in rank order, without gaps.
-//! So if each list has its equal keys in index order, the whole row has too. The keys of all rows are stored
-//! first, followed by their payloads (values or indices).
+//! The buffer has one row per segment, which holds the candidates of all ranks in rank order. With samples,
+//! the end of a row may be unused, but there are no gaps between the ranks. If each list has its equal keys
+//! in index order, so does the whole row. The keys of all rows are stored first, followed by their payloads
+//! (values or indices).
 
 use super::terms::{PayloadCode, ShardTerms};
 use crate::args::{ArgSource, IntView, LIMIT, LoweredArg};
@@ -38,7 +39,7 @@ pub(super) struct CandidateLayout {
     column_offsets: Vec<usize>,
     /// The index of each shard's first key within the whole segment, followed by the length of the segment.
     shard_offsets: Vec<usize>,
-    /// The size of one key.
+    /// The size of one key, in bytes.
     key_bytes: usize,
     payload: PayloadCode,
     /// How the lists are sampled, or `None` if the ranks do not exchange samples.
@@ -61,8 +62,9 @@ fn prefix_sums(lengths: impl Iterator<Item = usize>) -> Vec<usize> {
 }
 
 impl CandidateLayout {
-    /// Computes the layout for `rank`. `all_terms` has the request of each rank, and the ranks must have
-    /// agreed. They will exchange samples first if that saves more than `bandwidth_delay` bytes.
+    /// Computes the layout for `rank`. `all_terms` describes the request of each rank, and the requests must
+    /// already have been checked against each other. The ranks will exchange samples first if that saves more
+    /// than `bandwidth_delay` bytes.
     pub(super) fn new<K: Key>(
         rank: usize,
         all_terms: &[ShardTerms],
@@ -96,7 +98,7 @@ impl CandidateLayout {
         Ok(Self { samples, ..without_samples })
     }
 
-    /// Returns the sampling scheme, if exchanging samples first is possible and saves more than
+    /// Returns how the lists would be sampled, if exchanging samples first is possible and saves more than
     /// `bandwidth_delay` bytes. `self` must be the layout without samples.
     fn samples_if_worthwhile(&self, tie_break: TieBreak, bandwidth_delay: usize) -> Option<RegularSamples> {
         let ranks = self.column_offsets.len() - 1;
@@ -214,8 +216,8 @@ impl CandidateLayout {
         Ok(Some(words))
     }
 
-    /// Checks that the call's outputs are long enough for the result of the whole segments. The engine's own
-    /// validation only checks them against the shard.
+    /// Checks that the call's outputs are long enough for the result of the whole segments. Validating `call`
+    /// on the engine is not enough, because `call` describes only this rank's shard.
     pub(super) fn check_output_lengths<K: Key, M: Memory>(
         &self,
         call: &Call<'_, '_, K, M>,
@@ -260,6 +262,8 @@ impl CandidateLayout {
             element_stride: call.element_stride,
             keys_out: Some(keys_out),
             payload,
+            // With samples, this rank adds its shard's offset to the indices. Otherwise the all-reduce adds
+            // it, as `shard_offset_words` explains.
             index_map: match self.samples {
                 Some(_) if self.payload.is_index() => {
                     let shard_offset = ArgSource::Immediate(self.first_index() as i128);
@@ -277,8 +281,9 @@ impl CandidateLayout {
         }
     }
 
-    /// Builds the selection from the candidates of all ranks into the outputs of `call`. Indices are treated
-    /// as opaque values, so that they are copied from `payload`.
+    /// Builds the selection from the candidates of all ranks into the outputs of `call`. `keys` and `payload`
+    /// are the two parts of the candidate buffer. The merge copies indices from `payload` as if they were
+    /// values, because its own indices would be positions in that buffer.
     ///
     /// If the ranks have exchanged samples, `counts` must hold the number of candidates of each segment.
     pub(super) fn merge_call<'s, 'o, K: Key, M: Memory>(

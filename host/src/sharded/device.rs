@@ -20,7 +20,7 @@ use crate::key::Key;
 )]
 pub trait DeviceCommunicator: Communicator {
     /// Enqueues an all-reduce like [`Communicator::all_reduce_sum`] on the engine's stream, for the
-    /// `word_count` words at `address` in device memory.
+    /// `word_count` 32-bit words at `address` in device memory.
     ///
     /// # Safety
     ///

@@ -1,5 +1,6 @@
 //! Plans and enqueues the steps of a sharded call on a GPU: the local selection, the all-reduces, and the
-//! merge. [`candidates`](super::candidates) defines these terms, and the *lists* that a rank selects.
+//! merge. [`candidates`](super::candidates) defines the *local* selection, the *merge*, and the *lists* that
+//! a rank selects.
 #![allow(unsafe_code, reason = "addresses parts of the workspace by raw device pointers")]
 
 use super::candidates::CandidateLayout;
@@ -77,10 +78,12 @@ pub(super) fn selection_scratch_bytes<K: Key>(
     specs: &ShardSpecs,
     workspace_bytes: u64,
 ) -> Result<usize, Error> {
-    // The selections can use whatever the other regions of the workspace leave.
+    // The selections can use whatever the other regions of the workspace leave. A layout with 0 bytes of
+    // scratch memory gives the size of those regions.
     let available_bytes =
         workspace_bytes.saturating_sub(ShardWorkspaceLayout::new(layout, 0).total_bytes() as u64);
     let mut scratch_bytes = 0;
+    // The calls get an empty workspace, because the limit is passed to the engine separately.
     for_each_planned_selection(call, layout, specs, 0, |call, spec| {
         scratch_bytes = gpu.workspace_bytes_with_limit(call, spec, available_bytes)?.max(scratch_bytes);
         Ok(())
@@ -121,13 +124,14 @@ pub(super) unsafe fn enqueue<K: Key>(
         let (agreed, given) = ("the host's".into(), "the device's".into());
         return Err(ShardError::NotAgreed { term: ShardTerm::Memory, agreed, given }.into());
     }
+    // A call without a workspace is planned without a limit. If it needs one, `check_buffers` rejects it.
     let workspace_bytes =
         call.workspace.as_ref().map_or(u64::MAX, |workspace| DeviceMemory::view_mut_len(workspace) as u64);
     let scratch_bytes = selection_scratch_bytes(gpu, &call, layout, specs, workspace_bytes)?;
     let sizes = ShardWorkspaceLayout::new(layout, scratch_bytes);
     let required_bytes = sizes.total_bytes();
-    // Make every possible check now. After the first all-reduce the other ranks have moved on, so a call that
-    // fails later cannot be repeated.
+    // Make every possible check now. A call that fails after it has begun an all-reduce cannot be repeated,
+    // because the other ranks will not repeat that all-reduce.
     communicator.check_engine(gpu)?;
     gpu.check_buffers(&mut call, required_bytes as u64, mode)?;
     load_kernels(gpu, &call, layout, specs, scratch_bytes, Gpu::prepare)?;
@@ -170,7 +174,8 @@ pub(super) unsafe fn enqueue<K: Key>(
                         mode,
                     };
                     // SAFETY: the caller guarantees the conditions for a capture, and `ShardWorkspaceLayout`
-                    // has sized the regions for `layout`.
+                    // has sized the regions for `layout`. The local selection, which fills `lists`, has been
+                    // enqueued.
                     unsafe { copier.copy_samples::<K>(lists, sample_keys) }?;
                     state.begin_exchange();
                     // SAFETY: the region is part of the workspace, which only this call uses.
@@ -190,8 +195,8 @@ pub(super) unsafe fn enqueue<K: Key>(
                         )
                     }?;
                 } else {
-                    // Without samples, only rank 0 can have a table. It holds the shard offsets, which the
-                    // all-reduce adds to the other ranks' indices.
+                    // Without samples, only rank 0 can have a `device_table`. It holds the shard offsets,
+                    // which the all-reduce adds to the other ranks' indices.
                     if let Some(offsets_address) = table_address {
                         let indices = candidates.payload;
                         // SAFETY: only this call uses the workspace. The table is never written, and has one
@@ -314,6 +319,7 @@ impl LocalListCopier<'_> {
         let keys = lists.keys.skip_bytes((step - 1) * size_of::<K>());
         let pitch = ranks as usize * max_per_list;
         let call = self.copy_call::<K>(keys.view(), step, local_slots.view_mut(), PayloadOut::None, pitch);
+        // Passing `None` for the samples makes the kernel copy all items of `call`.
         // SAFETY: each output row has `max_per_list` slots for this rank, and no list has more samples. The
         // caller guarantees the conditions for a capture.
         unsafe { self.gpu.copy_shard_candidates(call, None, self.mode) }

@@ -17,8 +17,8 @@ use cluster_topk_abi::params::RegularSamples;
 
 /// A host buffer that holds the keys of some items, followed by their payloads (values or indices).
 struct HostItemBuffer {
-    /// The storage. Its elements are `u128`s, so that it is aligned for every key and index type.
-    words: Vec<u128>,
+    /// The elements are `u128`s, so that the buffer is aligned for every key and index type.
+    storage: Vec<u128>,
     /// The offset of the payloads, in bytes.
     payload_offset: usize,
     /// The size of the keys in bytes, without the padding that aligns the payloads.
@@ -29,27 +29,28 @@ impl HostItemBuffer {
     /// Allocates `count` zeroed items, each with a payload of `payload_bytes` bytes.
     fn zeroed<K: Key>(count: usize, payload_bytes: usize) -> Result<Self, Error> {
         let payload_offset = aligned_array_bytes(count, size_of::<K>());
-        let words = try_filled_vec(0, (payload_offset + count * payload_bytes).div_ceil(BUFFER_ALIGN))?;
-        Ok(Self { words, payload_offset, keys_len_bytes: count * size_of::<K>() })
+        let storage = try_filled_vec(0, (payload_offset + count * payload_bytes).div_ceil(BUFFER_ALIGN))?;
+        Ok(Self { storage, payload_offset, keys_len_bytes: count * size_of::<K>() })
     }
 
     fn keys<K: Key>(&self) -> &[K] {
-        bytemuck::cast_slice(&bytemuck::must_cast_slice::<_, u8>(&self.words)[..self.keys_len_bytes])
+        bytemuck::cast_slice(&bytemuck::must_cast_slice::<_, u8>(&self.storage)[..self.keys_len_bytes])
     }
 
+    /// Returns the payloads, followed by the padding at the end of the buffer.
     fn payload(&self) -> &[u8] {
-        &bytemuck::must_cast_slice(&self.words)[self.payload_offset..]
+        &bytemuck::must_cast_slice(&self.storage)[self.payload_offset..]
     }
 
     fn keys_and_payload_mut<K: Key>(&mut self) -> (&mut [K], &mut [u8]) {
-        let bytes = bytemuck::must_cast_slice_mut::<_, u8>(&mut self.words);
+        let bytes = bytemuck::must_cast_slice_mut::<_, u8>(&mut self.storage);
         let (keys, payload) = bytes.split_at_mut(self.payload_offset);
         (bytemuck::cast_slice_mut(&mut keys[..self.keys_len_bytes]), payload)
     }
 
     /// Replaces the buffer's contents with their sum over all ranks.
     fn all_reduce(&mut self, communicator: &impl Communicator) -> Result<(), Error> {
-        communicator.all_reduce_sum(bytemuck::must_cast_slice_mut(&mut self.words))
+        communicator.all_reduce_sum(bytemuck::must_cast_slice_mut(&mut self.storage))
     }
 }
 
@@ -97,6 +98,7 @@ impl<C: Communicator, E: Engine<Self>> ShardMemory<C, E> for HostMemory {
                 let sample_keys = exchange_samples::<K>(communicator, layout, scheme, &lists)?;
                 let list_lengths = layout.list_lengths();
                 let ranking = Ranking::of(K::TYPE, call.direction, call.eligibility.nan_order);
+                // `scheme.lists` is the number of ranks, because each rank has one list per segment.
                 let samples_per_segment = (scheme.lists * scheme.max_per_list) as usize;
                 let mut best_sample_counts = try_filled_vec(0, layout.segment_count() * list_lengths.len())?;
                 let sample_rows = sample_keys.keys::<K>().chunks_exact(samples_per_segment);
@@ -113,6 +115,7 @@ impl<C: Communicator, E: Engine<Self>> ShardMemory<C, E> for HostMemory {
                 )?);
             } else {
                 let (keys, payload) = candidates.keys_and_payload_mut::<K>();
+                // Rank 0 supplies the shard offsets, which the all-reduce adds to the other ranks' indices.
                 if let Some(offsets) = layout.shard_offset_words()? {
                     payload[..offsets.len() * 4].copy_from_slice(bytemuck::must_cast_slice(&offsets));
                 }
@@ -148,6 +151,7 @@ fn select_from_shard<K: Key>(
         PayloadOut::Index(IndexOut::I64(_)) => {
             PayloadOut::Index(IndexOut::I64(bytemuck::cast_slice_mut(output)))
         }
+        // Every index is below 2^31, so an `i32` index has the same bits as a `u32`.
         PayloadOut::Index(_) => PayloadOut::Index(IndexOut::U32(bytemuck::cast_slice_mut(output))),
     };
     engine.run(layout.local_selection_call(call, keys_out, payload), spec)
@@ -190,7 +194,7 @@ fn count_best_samples<K: Key>(
     counts: &mut [u32],
 ) -> Result<(), Error> {
     // Maps a key to an unsigned integer, such that the best key is the smallest. The XOR reverses the order
-    // when selecting the largest keys, and the shift moves the NaNs to the requested end.
+    // when selecting the largest keys, and adding `ranking.shift` moves the NaNs to the requested end.
     let ordered_key = move |key: &K| {
         let directed = key.to_ordered_bits().to_u64() ^ ranking.direction.mask();
         directed.wrapping_add(ranking.shift) & K::TYPE.width().mask()
@@ -209,8 +213,9 @@ fn count_best_samples<K: Key>(
     Ok(())
 }
 
-/// Copies the prefix of each of this rank's `lists` that can be in the result to this rank's part of
-/// `candidates`. Returns each segment's total number of candidates, over all ranks.
+/// Copies this rank's candidates to its slots in `candidates`. They are the leading items of each of its
+/// `lists` that can still be among the `k` best. Returns each segment's total number of candidates, over all
+/// ranks.
 ///
 /// `best_sample_counts` has one row per segment, with each rank's count from [`count_best_samples`].
 fn copy_candidates<K: Key>(

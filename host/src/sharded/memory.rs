@@ -41,7 +41,8 @@ pub(crate) struct ShardState {
     #[cfg(feature = "gpu")]
     pub(super) is_on_device: bool,
     /// A device copy of [`CandidateLayout::list_lengths`] if the ranks exchange samples, and otherwise of
-    /// [`CandidateLayout::shard_offset_words`], if there are any.
+    /// [`CandidateLayout::shard_offset_words`]. It is `None` if that method returns `None`, or in host
+    /// memory.
     #[cfg(feature = "gpu")]
     pub(super) device_table: Option<cudarc::driver::CudaSlice<u32>>,
     /// Whether a call has begun its first all-reduce, and has not succeeded yet. It stays set if that call
@@ -56,15 +57,16 @@ impl ShardState {
         Self { is_on_device: true, device_table, is_exchanging: AtomicBool::new(false) }
     }
 
-    /// Records that the current call is about to exchange data. Call this before each all-reduce. From then
-    /// on, a call that fails cannot be repeated.
+    /// Records that the current call is about to exchange data. Call this before each all-reduce. If the call
+    /// fails after this point, [`run_if_in_step`](Self::run_if_in_step) rejects all later calls.
     pub(super) fn begin_exchange(&self) {
         self.is_exchanging.store(true, Ordering::Relaxed);
     }
 
     /// Runs `call`, unless this rank is *out of step* with the others. A rank is out of step once one of its
     /// calls has failed after [`begin_exchange`](Self::begin_exchange), because its next all-reduce could be
-    /// paired with the wrong all-reduce of another rank.
+    /// paired with the wrong all-reduce of another rank. Such a failure also makes the rank
+    /// [leave](Communicator::leave) its communicator.
     pub(super) fn run_if_in_step(
         &self,
         communicator: &impl Communicator,

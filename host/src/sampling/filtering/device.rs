@@ -16,14 +16,14 @@ use cluster_topk_abi::params::{FilterParams, LogitRows, ScalarSource, TableRows}
 impl_device_job! {
     ['o, K: Logit] Filtering<'_, 'o, K, DeviceMemory>: 'o;
 
-    /// Loads the kernels for all filtering calls on logits of this size. See
+    /// Loads the kernels for both short and long rows of logits with this element size. See
     /// [`Job::prepare`](crate::Job::prepare).
     fn prepare;
 }
 
 impl<K: Logit> Filtering<'_, '_, K, DeviceMemory> {
-    /// Plans the kernel that searches each row for its *cutoff*, the last token that survives the filters,
-    /// and then writes the filtered row.
+    /// Plans the kernel that searches each row for its *cutoff*, and then writes the filtered row. The cutoff
+    /// identifies the last token that top-k and top-p keep.
     fn search_launch(
         &self,
         gpu: &Gpu,
@@ -65,6 +65,7 @@ impl<K: Logit> Filtering<'_, '_, K, DeviceMemory> {
         let mut launch = gpu.begin_launch(search.kernel, launch_mode)?;
         search.load_kernels(gpu)?;
         let out = launch.bind_output(BufferName::Filtered, &mut self.out, output_len)?.address;
+        // A call that filters in place reads its logits from the output buffer.
         let in_place_rows = LogitRows {
             address: out,
             buffer_len: output_len as u64,

@@ -21,7 +21,8 @@ use cluster_topk_abi::logits::{is_above_neg_infinity, to_descending_key};
 use cluster_topk_abi::sampling::{FilterRule, SamplingRule, WideSum};
 use std::sync::OnceLock;
 
-/// A row's rule, and its *cutoff*: the largest [sort key](SamplingRule::sort_key) that top-k and top-p keep.
+/// A row's filters, and its *cutoff*: the largest [sort key](SamplingRule::sort_key) that top-k and top-p
+/// keep.
 type RuleAndCutoff = (FilterRule, u64);
 
 impl_host_job! {
@@ -95,6 +96,7 @@ impl<K: Logit> Filtering<'_, '_, K, HostMemory> {
                 let (rule, cutoff) = cutoffs[row];
                 // If the sorted candidates include every survivor, the input need not be read again. With
                 // `keeps_ties` they may not, because they lack the extra tokens that tie with the k-th token.
+                // A `rule.k` of 0 means that the row has no token, and so no ties either.
                 if let Some(SortedCandidates { logits, tokens }) =
                     top_tokens.sorted_candidates(row, rule.k).filter(|_| !rule.keeps_ties || rule.k == 0)
                 {
@@ -139,6 +141,7 @@ impl<K: Logit> Filtering<'_, '_, K, HostMemory> {
         let initial_entry = |(row, &RowFilterSettings { sampling_rule, k }): (usize, &RowFilterSettings)| {
             let sampling_rule = SamplingRule { best_logit: top_tokens.best_logit(row), ..sampling_rule };
             let rule = FilterRule::new(sampling_rule, k.into(), max_k as u32, self.keeps_ties);
+            // The cutoff is a placeholder, which the loop below replaces.
             (rule, FilterRule::REJECT_ALL_CUTOFF)
         };
         let mut cutoffs = try_collect_vec(settings.iter().enumerate().map(initial_entry))?;
@@ -165,6 +168,7 @@ impl<K: Logit> Filtering<'_, '_, K, HostMemory> {
             for (row, (rule, cutoff)) in (first_row..).zip(cutoffs) {
                 match rule.trivial_cutoff(length as u32).map_or_else(|| find_cutoff(row, *rule), Ok) {
                     Ok(sort_key) => *cutoff = sort_key,
+                    // End this task. `set` fails harmlessly if another task has already stored an error.
                     Err(error) => return drop(first_error.set(error)),
                 }
             }
@@ -194,7 +198,8 @@ fn cutoff_from_sorted<K: Logit>(
     }
 
     // A sort key has the logit in its high half and the token in its low half. Ties go to the smaller token,
-    // so the extra ties that `keeps_ties` adds all come after the k-th token.
+    // so the extra ties that `keeps_ties` adds all come after the k-th token. Without `keeps_ties`, the range
+    // of later tokens is empty.
     let (kth_logit_bits, kth_token) = (kth_sort_key >> 32, kth_sort_key as u32 as usize);
     let later_tokens = kth_token + 1..if rule.keeps_ties { row.length } else { 0 };
     let extra_ties =

@@ -16,9 +16,9 @@ use crate::validate::{check_buffer_len, required_output_len};
 
 /// Applies top-k, min-p and top-p to each row of `logits`, and sets the logits of removed tokens to −∞.
 ///
-/// The result is written to `filtered_out`. It keeps exactly the tokens that would [survive](super) in
-/// [`sample`](super::sample). `logits` and `k` have the same meaning as in `sample`, so a `k` of 0 disables
-/// top-k.
+/// The result is written to `filtered_out`. Unless you set [`keep_ties`](Filtering::keep_ties), it keeps
+/// exactly the tokens that would [survive](super) in [`sample`](super::sample). `logits` and `k` have the
+/// same meaning as in `sample`, so a `k` of 0 disables top-k.
 ///
 /// ```
 /// use cluster_topk::prelude::*;
@@ -178,7 +178,7 @@ impl<'i, 'o, K: Logit, M: Memory> Filtering<'i, 'o, K, M> {
             rows,
             length,
             max_k,
-            // The pitch of a single row is not validated, so it must not be used.
+            // With at most one row, the caller's pitch is not validated, and may be less than `length`.
             pitch: if rows > 1 { pitch } else { length },
             output_len: output_len as usize,
         })

@@ -1,5 +1,5 @@
-//! `log_softmax_topk` in device memory. A selection writes the best tokens, and then one kernel sums the
-//! exponentials of each row and writes the log-probabilities.
+//! `log_softmax_topk` in device memory. A selection writes the indices of the `k` largest logits, and then
+//! one kernel sums the exponentials of each row and writes the log-probabilities.
 #![allow(unsafe_code, reason = "launching a kernel and capturing a graph are unsafe")]
 
 use super::LogSoftmaxTopK;
@@ -29,6 +29,7 @@ pub(in crate::sampling) fn log_softmax_launch<K: Logit>(gpu: &Gpu, dimensions: [
 impl_composite_job!(['o, K: Logit, I: Index] LogSoftmaxTopK<'_, 'o, K, I, DeviceMemory>: 'o);
 
 impl<'i, K: Logit, I: Index> LogSoftmaxTopK<'i, '_, K, I, DeviceMemory> {
+    /// Returns the selection, kernel and workspace size of the call.
     fn job_plan(&self, gpu: &Gpu, _: Contract) -> Result<JobPlan<'i, K>, Error> {
         let dimensions @ [rows, _] = self.validate()?;
         // A placeholder for the caller's index buffer. It has its own allocator, so that it does not count
@@ -75,6 +76,7 @@ impl<'i, K: Logit, I: Index> LogSoftmaxTopK<'i, '_, K, I, DeviceMemory> {
         let unmasked_rows = lower_logit_rows(&lowered_logits, dimensions, &mut launch)?;
         let params = LogSoftmaxParams {
             logit_rows: with_mask(unmasked_rows, launch.bind_mask(&self.input.mask, dimensions)?),
+            // The tokens are column indices, so there are no ids.
             ids: 0,
             id_pitch: 0,
             temperature: self.temperature.lower_float(&mut launch, BufferName::Temperatures, rows)?,

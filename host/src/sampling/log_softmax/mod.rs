@@ -141,7 +141,8 @@ impl<'i, 'o, K: Logit, I: Index, M: Memory> LogSoftmaxTopK<'i, 'o, K, I, M> {
 }
 
 impl<'i, K: Logit, M: Memory> MaskedLogits<'i, K, M> {
-    /// Returns the selection that writes the `k` best tokens of each row, but not their logits.
+    /// Builds the selection that writes the column indices of the `k` largest logits of each row, but not the
+    /// logits themselves. NaNs rank last.
     fn index_selection_call<'o, I: Index>(
         self,
         k: usize,
