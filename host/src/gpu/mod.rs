@@ -43,7 +43,9 @@ use crate::error::{ArgumentName, Error};
 use crate::key::Key;
 use crate::plan::KernelCode;
 use cluster_topk_abi::arch::ComputeCapability;
+use cluster_topk_abi::kernel_for;
 use cluster_topk_abi::plan::{Planner, Variant};
+use cluster_topk_abi::policy::ClusterSizing;
 use cudarc::driver::sys::CUresult;
 use cudarc::driver::{CudaContext, CudaStream, DriverError};
 use driver::embedded;
@@ -299,7 +301,14 @@ impl Gpu {
     pub fn prepare_all<K: Key>(&self) -> Result<(), Error> {
         self.check_capture_state(LaunchMode::Eager)?;
         let has_clusters = self.planner.capability.at_least(ComputeCapability::new(9, 0));
-        self.kernel_cache.load_all(K::TYPE.width(), has_clusters)
+        let width = K::TYPE.width();
+        self.kernel_cache.load_all(width, has_clusters)?;
+        if has_clusters && self.planner.policy.sizing == ClusterSizing::Portable {
+            // No module lists this kernel, because its PTX is derived from another kernel's.
+            let kernel = kernel_for!(width, "radix_resident", "_portable");
+            self.kernel_cache.get_or_load(kernel, self.uses_dependent_launch)?;
+        }
+        Ok(())
     }
 
     /// Returns whether the kernels are loaded from precompiled cubins or JIT-compiled by the driver.

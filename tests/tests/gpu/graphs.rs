@@ -64,6 +64,11 @@ pub(crate) fn add(tests: &mut Tests) {
         .rehearsed();
     tests.add("graphs::two_graphs_replayed_at_once", two_graphs).rehearsed();
     tests.add("graphs::prepare_all_serves_every_call_of_its_type", |_| all_prepared()).long();
+    tests.add_skippable("graphs::prepare_all_serves_portable_clusters", |device| {
+        device.has_clusters()?;
+        portable_clusters_prepared();
+        Ok(())
+    });
     tests.add("graphs::an_unprepared_call_is_refused", |_| unprepared(|runner| runner));
     tests.add_skippable("graphs::an_unprepared_call_on_clusters_is_refused", |device| {
         device.has_clusters()?;
@@ -329,6 +334,25 @@ fn all_prepared() {
         end(&stream).expect("the capture holds a launch").launch().expect("the GPU failed");
         batch.check(&stream, &filled);
     }
+}
+
+fn portable_clusters_prepared() {
+    let context = CudaContext::new_non_primary(0, 0).expect("a second context can be made");
+    let stream = untracked(&context);
+    let gpu = Gpu::on(stream.clone()).and_then(|gpu| gpu.with_cluster_caps(ClusterCaps::PORTABLE));
+    let env = Env::gpu(gpu.expect("the device has clusters")).backend(BackendOverride::ForceCluster);
+    let mut keys = vec![1u8; 20_000];
+    keys[12_345] = 2;
+    let keys = stream.clone_htod(&keys).expect("the GPU has room");
+    let mut best = stream.alloc_zeros::<u32>(1).expect("the GPU has room");
+    env.engine().prepare_all::<u8>().expect("the kernels load");
+    stream.synchronize().expect("the GPU failed");
+    begin(&stream);
+    // SAFETY: the engine and the buffers outlive the graph's only launch, for which the last copy waits.
+    unsafe { max_indices(&keys, 1, &mut best).capture(&env) }.expect("its kernel is loaded");
+    let graph = end(&stream).expect("the capture holds a launch");
+    graph.launch().expect("the GPU failed");
+    assert_eq!(stream.clone_dtoh(&best).expect("the GPU failed"), [12_345]);
 }
 
 /// On the capturing thread, and on another one.
