@@ -207,7 +207,8 @@ fn fastest_trial<'t>(trials: impl Iterator<Item = &'t Trial>) -> Option<&'t Tria
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.trials.is_empty() {
-            return f.write_str("the request has no items, so nothing was timed");
+            return f
+                .write_str("nothing was timed, because the request has no items or uses the column kernel");
         }
         if let Some(EntryScope { device_name, class, .. }) = &self.scope {
             writeln!(f, "{device_name}: {class}")?;

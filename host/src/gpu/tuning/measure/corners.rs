@@ -72,6 +72,10 @@ fn objections_at(
     // Plan with an unlimited workspace, because other calls of the class may have a larger one than this
     // call.
     let corner_plan = gpu.without_overrides().plan_kernels(*resized.trial_call().call(), spec, u64::MAX)?;
+    if corner_plan.columns.is_some() {
+        // A call of this size uses the column kernel, whichever variant wins.
+        return Ok(variants.iter().map(|_| None).collect());
+    }
     let planner_choice = corner_plan.decision.choice;
     let mut runner = VariantRunner::new(gpu, spec, u64::MAX);
     let mut time_variant = |variant| {
