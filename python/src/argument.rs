@@ -33,7 +33,8 @@ impl<'py> Argument<'py> {
         {
             return Ok(integer);
         }
-        // Let Python convert the value to an integer that fits, or raise the error.
+        // The Python function `bits` converts the value to a signed or unsigned 64-bit integer, or raises the
+        // error.
         read(&self.convert_in_python("bits")?)
     }
 
@@ -46,8 +47,8 @@ impl<'py> Argument<'py> {
     }
 
     pub(crate) fn to_f64(&self) -> PyResult<f64> {
-        // A NumPy float32 would convert itself in the thread's floating-point mode, so it takes the slow
-        // path.
+        // Read only Python's own numbers here. A NumPy float32 would convert itself in the thread's
+        // floating-point mode, so it goes to `scalars.py` like any other type.
         if self.is_python_number()
             && let Ok(number) = self.value.extract()
         {
@@ -66,8 +67,8 @@ impl<'py> Argument<'py> {
         self.value.extract().or_else(|_| self.convert_in_python("flag")?.extract())
     }
 
-    /// Returns false for booleans and arrays. Python would convert both to a number, even a masked array
-    /// whose only element is masked out.
+    /// Returns false for booleans and arrays. They must not be read directly, because Python would convert
+    /// both to a number, even a masked array whose only element is masked out.
     fn may_be_scalar(&self) -> PyResult<bool> {
         let value = &self.value;
         Ok(self.is_python_number()
@@ -108,7 +109,7 @@ impl<'py> Argument<'py> {
     }
 }
 
-/// The arguments of one of the public functions in `_functions`, as a dictionary.
+/// The arguments of a public function of the Python package (see `_functions`), by name.
 pub(crate) struct NamedArguments<'py>(pub(crate) Bound<'py, PyDict>);
 
 impl<'py> NamedArguments<'py> {

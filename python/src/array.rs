@@ -45,7 +45,8 @@ pub(crate) struct ImportedArray<'py> {
     pub(crate) strides: Dims<i64>,
     /// The address of the first element.
     pub(crate) address: usize,
-    /// The memory from the first element to the last. `None` if it is unaligned or a stride is negative.
+    /// The memory from the first element to the last. `None` if it is unaligned, a stride is negative, or its
+    /// size overflows.
     pub(crate) buffer: Option<Buffer>,
     /// Equal to `buffer` if the array is contiguous in row-major order, and otherwise `None`.
     pub(crate) contiguous_buffer: Option<Buffer>,
@@ -56,7 +57,8 @@ pub(crate) struct ImportedArray<'py> {
 }
 
 impl<'py> ImportedArray<'py> {
-    /// Imports `object`, given its DLPack description `view`. Its dtype must be one of `allowed`.
+    /// Imports `object`, given its DLPack description `view`. Its dtype must be one of `allowed`. If the
+    /// description comes from a capsule, the caller must then set `dlpack_export` and `is_read_only`.
     pub(crate) fn new(
         name: &'static str,
         object: &Bound<'py, PyAny>,
@@ -118,8 +120,9 @@ impl<'py> ImportedArray<'py> {
         Err(PyValueError::new_err(format!("{name} has the shape {shape:?}: it must be {required:?}")))
     }
 
-    /// Returns the distance in elements between the rows along the last dimension. Returns `None` unless the
-    /// rows are contiguous, evenly spaced and disjoint.
+    /// Returns the distance in elements between the starts of consecutive rows, where a row runs along the
+    /// last dimension. Returns `None` unless each row is contiguous, and the rows are evenly spaced and
+    /// disjoint.
     pub(crate) fn row_pitch(&self) -> Option<usize> {
         let last = self.shape.len().checked_sub(1)?;
         if self.contiguous_buffer.is_some() {
@@ -227,6 +230,7 @@ pub(crate) fn element_span(shape: &[usize], strides: &[i64]) -> Option<(usize, b
     let mut is_contiguous = true;
     for (&length, &stride) in shape.iter().zip(strides).rev().filter(|(length, _)| **length > 1) {
         let stride = usize::try_from(stride).ok()?;
+        // Without gaps, a dimension's stride equals the span of the dimensions inside it.
         is_contiguous &= stride == span;
         span = span.checked_add(stride.checked_mul(length - 1)?)?;
     }

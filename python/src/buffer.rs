@@ -45,6 +45,7 @@ impl Buffer {
         with_type!(self.dtype, T in integers => MaybeKnownIntegers::known(unsafe { HostMemory::borrow_input::<T>(self) }.into_view()))
     }
 
+    /// Returns whether the address ranges intersect. The gaps of a strided array count as part of its range.
     pub(crate) fn overlaps(self, other: Self) -> bool {
         let end = |buffer: Self| buffer.address + buffer.len * crate::dtype::size(buffer.dtype);
         self.address.max(other.address) < end(self).min(end(other))

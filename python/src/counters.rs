@@ -1,11 +1,11 @@
-//! Provides [`Counters`] to GPU calls with row lengths.
+//! Provides [`Counters`] to GPU calls with per-row lengths or ragged rows.
 //!
 //! Such a call may use a *divided launch*, which gives longer rows more blocks, and needs zeroed counters in
 //! device memory. By default the counters are in the workspace, and are cleared before every call.
 //! [`Counters`] stay ready between calls, which saves that memset.
 //!
-//! Each stream has one set of counters for its eager calls. Each graph capture gets another set, because
-//! graphs may run concurrently. When a graph is destroyed, its counters are reused.
+//! Each stream has one set of counters for its eager calls. It gets another set for each graph capture,
+//! because graphs may run concurrently. When a graph is destroyed, its counters are reused.
 //!
 //! The counters do not come from the framework's allocator, because torch rejects a tensor that is allocated
 //! in a captured function and outlives it.
@@ -44,8 +44,8 @@ static DESTROYED_CAPTURES: Mutex<Vec<(Device, StreamAndCapture)>> = Mutex::new(V
 /// Returns a copy of `gpu` that uses the counters of its stream or capture. `stream` is the framework's
 /// handle for the engine's stream.
 ///
-/// If no counters are available, the copy has none. It then clears its workspace instead, with the same
-/// results.
+/// If no counters are available, the copy has none. Its calls then use counters in the workspace and clear
+/// them first, with the same results.
 pub(crate) fn engine_with_counters(gpu: &Gpu, device: Device, stream: usize) -> Result<Gpu, Error> {
     with_context_restored(|| {
         // If the driver fails here, the call itself will fail too, and report the error.
@@ -67,7 +67,8 @@ pub(crate) fn engine_with_counters(gpu: &Gpu, device: Device, stream: usize) -> 
         }
         let on_destroyed =
             move || DESTROYED_CAPTURES.lock().unwrap_or_else(PoisonError::into_inner).push((device, key));
-        // A new stream or capture takes a spare. A capture must first arrange to return it with its graph.
+        // A new stream or capture takes a spare. A capture does so only after it has registered the callback
+        // that reclaims the counters when its graph is destroyed.
         // SAFETY: the capture is still in progress, because this thread is making a call on the captured
         // stream.
         if is_new && capture.is_none_or(|capture| unsafe { capture.on_graph_destroyed(on_destroyed) }.is_ok())

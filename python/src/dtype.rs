@@ -85,7 +85,8 @@ pub(crate) const fn size(dtype: KeyType) -> usize {
     dtype.width().bytes() as usize
 }
 
-/// Returns the type in `allowed` that matches a DLPack data type, if any.
+/// Returns the type in `allowed` that matches a DLPack data type, if any. A vector type (more than one lane)
+/// matches none.
 pub(crate) fn from_dlpack(allowed: &[KeyType], dlpack_type: DLDataType) -> Option<KeyType> {
     let matches_dlpack = |&dtype: &KeyType| {
         (name_and_dlpack_code(dtype).1, dtype.width().bits()) == (dlpack_type.code, dlpack_type.bits.into())

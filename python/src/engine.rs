@@ -1,7 +1,8 @@
 //! The CPU and GPU engines, which are cached between calls, and helpers for the thread's CUDA context.
 //!
-//! There is one CPU engine, and a GPU engine for each stream that a framework has used. A call gets its
-//! engine from [`Engine::for_call`], and wraps its GPU work in [`with_context_restored`].
+//! There is one CPU engine, and a GPU engine for each stream that a framework has used, with and without
+//! programmatic dependent launch. A call gets its engine from [`Engine::for_call`], and wraps its GPU work in
+//! [`with_context_restored`].
 
 use crate::argument::{Argument, Object};
 use crate::array::Device;
@@ -26,7 +27,7 @@ static GPU_ENGINES: Mutex<GpuEngineCache> = Mutex::new(BTreeMap::new());
 /// Maps `(device ordinal, stream handle, uses dependent launch)` to an engine.
 type GpuEngineCache = BTreeMap<(usize, usize, bool), CachedGpu>;
 
-/// A GPU engine, together with a copy that is restricted to the launch limits of the most recent call.
+/// A GPU engine, together with a copy that is restricted to the [`LaunchLimits`] of the most recent call.
 struct CachedGpu {
     unlimited: Gpu,
     limited: Option<(LaunchLimits, Arc<Gpu>)>,
@@ -72,7 +73,8 @@ fn lock_gpu_engines() -> MutexGuard<'static, GpuEngineCache> {
 }
 
 impl Engine {
-    /// Returns the engine for a call's device and current stream.
+    /// Returns the engine for a call's device and current stream. Raises an error if the stream is not in the
+    /// GPU's primary context.
     pub(crate) fn for_call(framework: &Framework<'_>) -> PyResult<Self> {
         let engine = Self::for_stream(framework.py(), framework.device, framework.stream)?;
         match &engine {
@@ -101,8 +103,8 @@ impl Engine {
                 if let Some(gpu) = cached_gpu(ordinal, stream, limits) {
                     return Ok(Self::Gpu(gpu));
                 }
-                // Load the table first, so that an invalid table raises its error before `create_gpu` leaks
-                // an engine.
+                // Load the tuning table first, so that an invalid table raises its error before `create_gpu`
+                // leaks an engine.
                 tuning::get_or_load_table(py)?;
                 // SAFETY: every caller passes either 0 or the framework's current stream on this device.
                 py.detach(|| unsafe { create_gpu(ordinal, stream, limits) }).map(Self::Gpu).map_err(to_py_err)
@@ -150,14 +152,14 @@ unsafe fn create_gpu(ordinal: usize, stream: usize, limits: LaunchLimits) -> Res
     mem::forget(gpu.clone());
     let is_dependent = USES_DEPENDENT_LAUNCH.load(Ordering::Relaxed);
     let gpu = if is_dependent { gpu.with_dependent_launches() } else { gpu };
-    // Read the table while the cache is locked. If the table changes afterwards, `apply_tuning_table` will
-    // find this engine in the cache and update it.
+    // Read the tuning table while the cache is locked. If the table changes afterwards, `apply_tuning_table`
+    // will find this engine in the cache and update it.
     let tuned = || CachedGpu::new(gpu.with_tuning(&tuning::current_table()));
     Ok(lock_gpu_engines().entry((ordinal, stream, is_dependent)).or_insert_with(tuned).with_limits(limits))
 }
 
-/// Makes all cached engines use `table`. Calls in progress keep their previous engine, so the workspace size
-/// that they have computed stays valid.
+/// Makes all cached GPU engines use `table`. Calls in progress keep their previous engine, so the workspace
+/// size that they have computed stays valid.
 pub(crate) fn apply_tuning_table(table: &Table) {
     for cached in lock_gpu_engines().values_mut() {
         *cached = CachedGpu::new(cached.unlimited.clone().with_tuning(table));
@@ -233,9 +235,9 @@ pub(crate) fn forget_threads(py: Python<'_>) {
 /// which would change the framework's current device. Returns [`Error::NoDriver`] without running `call` if
 /// the CUDA driver cannot be loaded.
 ///
-/// If the thread had no context before, and `call` leaves that of GPU 0 current, it stays current, as it
-/// would after one of the framework's own kernels. The context of any other GPU is removed, because it would
-/// change the current device.
+/// If the thread had no context before, and `call` makes GPU 0's context current, that context stays current,
+/// as it would after one of the framework's own kernels. The context of any other GPU is unbound from the
+/// thread, because a thread without a context defaults to GPU 0.
 pub(crate) fn with_context_restored<T>(call: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
     // SAFETY: this only opens the driver's shared library, which runs nothing but that library's
     // initialisers.

@@ -1,4 +1,4 @@
-//! Environment variables that are read in every call.
+//! Reads on/off environment variables, fast enough to do so in every call.
 
 use pyo3::prelude::*;
 use std::env;

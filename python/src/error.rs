@@ -44,7 +44,7 @@ pub(crate) fn catch_panic<T>(body: impl FnOnce() -> PyResult<T>) -> PyResult<T> 
     })
 }
 
-/// Returns the message of a caught panic.
+/// Returns the message of a caught panic, or "a panic" if its payload is not a string.
 pub(crate) fn panic_message(panic: &(dyn Any + Send)) -> &str {
     panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied()).unwrap_or("a panic")
 }

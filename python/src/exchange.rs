@@ -16,7 +16,8 @@ use std::ptr;
 pub(crate) struct ExchangeApi(&'static DLPackExchangeAPI);
 
 impl ExchangeApi {
-    /// Finds the table of `class` that has our major version of DLPack.
+    /// Finds the exchange functions of `class`. A class may offer tables for several DLPack versions, of
+    /// which this takes the one with the major version that we were compiled for.
     pub(crate) fn for_class(class: &Bound<'_, PyAny>) -> PyResult<Self> {
         let capsule = class.getattr(intern!(class.py(), "__dlpack_c_exchange_api__"))?;
         let mut next =

@@ -94,7 +94,7 @@ impl<'py> ArrayImporter<'py> {
             if !class.is_subclass(required)? {
                 return Err(PyTypeError::new_err(format!("{name} is of {class}: it must be of {required}")));
             }
-            // An instance of a subclass may only wrap the array that has the memory.
+            // An instance of a subclass may be a mere wrapper around the array that has the memory.
             let inner = self.adapter.call_method1(intern!(object.py(), "unwrapped"), (name, object))?;
             if !inner.is(object) {
                 return self.import_without_storage_check(name, &inner, allowed);
@@ -115,8 +115,8 @@ impl<'py> ArrayImporter<'py> {
                 ImportedArray::new(name, object, unsafe { TensorRef::from_raw(&tensor) }, allowed)
             }
             ExportMethod::Capsule(export) => {
-                // A framework may refuse to export a read-only array in the usual way, so try a second way
-                // too.
+                // `export` may reject an array only because it is read-only. The adapter's `export_read_only`
+                // handles that case, and returns `None` for any other.
                 let (capsule, is_read_only) = match export.call1((object,)) {
                     Ok(capsule) => (capsule, false),
                     Err(error) => match self.adapter.call_method1("export_read_only", (object,)) {
@@ -236,8 +236,9 @@ impl<'py> Framework<'py> {
         )
     }
 
-    /// Shortens each row so that its indices, plus `index_offsets`, stay below `slots`, the number of keys
-    /// that its page table covers. The work is done by `rows_in_pages` in `_arguments/rows.py`.
+    /// Shortens each row so that its indices, plus the `index_offsets` in `options`, stay below `slots`, the
+    /// number of keys that its page table covers. The work is done by `rows_in_pages` in
+    /// `_arguments/rows.py`.
     ///
     /// Returns `(Some(begins), ends)` for ragged rows, and `(None, lengths)` for other rows.
     pub(crate) fn clamp_to_page_table(
@@ -274,7 +275,7 @@ impl<'py> Framework<'py> {
 
     /// Strengthens the `requested` contract if the framework needs a repeated call to return the same items
     /// in the same order, as torch's activation checkpointing does. Unsorted output then gets the order
-    /// `order_if_unsorted`.
+    /// `order_if_unsorted`, and a sort becomes stable.
     ///
     /// The CPU engine is reproducible under every contract, so on the CPU this returns `requested`.
     pub(crate) fn reproducible_contract(
@@ -421,7 +422,7 @@ impl<'py> Framework<'py> {
     pub(crate) fn first_row(&self, array: &Array<'py>) -> PyResult<Array<'py>> {
         let view = self.call_adapter(intern!(self.py(), "first_row"), (&array.object,))?;
         let row = self.import(array.name, view, &[array.dtype])?;
-        // A tensor subclass or a torch mode can change what indexing returns.
+        // A tensor subclass or a torch function or dispatch mode can change what indexing returns.
         row.check_shape(&array.shape[array.shape.len() - 1..])?;
         Ok(row)
     }
@@ -445,7 +446,7 @@ impl<'py> Framework<'py> {
     }
 
     /// Imports an array that the framework has just allocated. Its shape, dtype and layout are still checked,
-    /// because a tensor subclass or a torch mode can change what an allocation returns.
+    /// because a tensor subclass or a torch function or dispatch mode can change what an allocation returns.
     fn import_new_array(
         &self,
         object: Bound<'py, PyAny>,

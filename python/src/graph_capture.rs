@@ -72,7 +72,7 @@ impl GraphCapture {
     /// and all of their launches have completed. If this function returns an error, `release` is never
     /// called.
     ///
-    /// `release` runs on a driver thread, so it must neither call CUDA nor block.
+    /// The driver chooses the thread that runs `release`, so `release` must neither call CUDA nor block.
     ///
     /// # Safety
     ///
@@ -134,9 +134,9 @@ static RELEASED_OWNERS: SegQueue<Py<PyAny>> = SegQueue::new();
 
 /// Queues `owner` to be dropped by Python's main thread.
 ///
-/// It must not be dropped here. The driver may run this callback on a thread that is inside one of our calls,
-/// but has released the GIL without PyO3's knowledge. PyO3 would then free the object immediately, without
-/// the GIL.
+/// The driver calls this function when a graph is destroyed, and `owner` must not be dropped here. The
+/// calling thread may be inside one of our calls, but have released the GIL without PyO3's knowledge. PyO3
+/// would then free the object immediately, without the GIL.
 fn defer_drop(owner: Py<PyAny>) {
     extern "C" fn pending_call(_: *mut c_void) -> c_int {
         Python::try_attach(drop_released_owners);
@@ -145,7 +145,8 @@ fn defer_drop(owner: Py<PyAny>) {
     RELEASED_OWNERS.push(owner);
     // SAFETY: `Py_IsInitialized` may be called at any time, on any thread.
     if unsafe { pyo3::ffi::Py_IsInitialized() } != 0 {
-        // If Python's queue is full, an earlier pending call or the next `keep_with_graph` drops the object.
+        // If Python's queue of pending calls is full, an earlier pending call or the next `keep_with_graph`
+        // drops the object.
         // SAFETY: the interpreter is initialised, and `Py_AddPendingCall` does not need the GIL.
         unsafe { pyo3::ffi::Py_AddPendingCall(Some(pending_call), ptr::null_mut()) };
     }

@@ -77,10 +77,10 @@
 //!    segment.
 //! 3. Each rank selects the best `k` of these candidates.
 //!
-//! Both selections are ordinary calls of the engine. Only one rank contributes a nonzero value to each
-//! element, so the all-reduce acts as an all-gather that delivers the items in the layout that step 3 needs.
-//! It also converts local indices to global ones, because the first rank contributes the offsets of the other
-//! shards. In exchange, it transfers up to twice as many bytes as an all-gather.
+//! Both selections are ordinary calls of the engine. Each item is written by only one rank, so the all-reduce
+//! acts as an all-gather that delivers the items in the layout that step 3 needs. The sum also converts local
+//! indices to global ones, because the first rank writes each other shard's offset where that shard's indices
+//! go. In exchange, an all-reduce transfers up to twice as many bytes as an all-gather.
 //!
 //! If `k` times the number of ranks is large, most candidates cannot be in the final result. The ranks then
 //! reduce the traffic by exchanging samples first:
@@ -91,7 +91,7 @@
 //!    plus at most `k` / 32 per rank.
 //! 3. The ranks exchange only those items, and each rank selects the best `k` of them.
 //!
-//! The second method is used if it saves more bytes than [`Communicator::bandwidth_delay`], and never with
+//! Samples are exchanged if that saves more bytes than [`Communicator::bandwidth_delay`], and never with
 //! `PreferLargerIndex`.
 
 // `terms` checks that the ranks agree, and `candidates` lays out the buffer that they exchange. `memory`
@@ -218,6 +218,7 @@ impl<C: Communicator> Sharded<C> {
     /// Returns the errors of [`Request::run`], and [`Error::OutOfBounds`] if the shards have more than 2^31 −
     /// 1 keys in total. It can also return an [`Error::Shard`] that contains:
     ///
+    /// * [`ShardError::NoSuchRank`] if the communicator's rank is not less than its number of ranks.
     /// * [`ShardError::Disagreement`] if another rank makes a different request.
     /// * [`ShardError::Refused`] if the request of another rank is invalid.
     /// * [`ShardError::NotOneNumber`] if `k` or the length is not a scalar that the host knows.
@@ -271,7 +272,8 @@ impl<C: Communicator> Sharded<C> {
     /// Returns [`ShardError::NotAgreed`], an error of [`Request::run`], or an error of the communicator.
     ///
     /// **If one rank fails, the other ranks may keep waiting for it.** With [`Threads`], they stop waiting
-    /// when the failed rank drops its communicator. With `Nccl`, they stop at their time limit.
+    /// when the failed rank drops its communicator. With `Nccl`, they stop at their time limit, if they have
+    /// one.
     ///
     /// Arguments and buffers are checked before any data is exchanged. After a failed check, either repeat
     /// the call with valid arguments, or drop the communicator on every rank.
@@ -304,8 +306,8 @@ impl<C: Communicator> Sharded<C> {
     /// Returns the size in bytes of the workspace that [`run`](Self::run) needs.
     ///
     /// Only the GPU engine needs one. Pass it with [`Request::workspace`]. It holds the scratch memory of the
-    /// selections and the candidates, which are at most all the items that the ranks select from their
-    /// shards.
+    /// selections, any samples, and the items that the ranks select from their shards, which are at most `k`
+    /// per rank and segment.
     ///
     /// # Errors
     ///

@@ -47,6 +47,7 @@ pub(super) struct ShardTerms([u32; TERM_COUNT]);
 pub(super) struct PayloadCode(u32);
 
 impl PayloadCode {
+    /// A bit that no payload size has set, because a payload has at most 16 bytes.
     const INDEX_FLAG: u32 = 32;
 
     fn from_payload_out<M: Memory>(payload: &PayloadOut<'_, '_, M>) -> Self {
@@ -94,14 +95,15 @@ fn decode_contract(code: u32) -> Option<Contract> {
 }
 
 /// Validates an argument with `check`, and returns its value. The argument must be a single scalar that the
-/// host knows.
+/// host knows. `check` receives the segment (here `None`), the value, and its lower and upper bounds.
 fn checked_immediate<M: Memory>(
     argument: ArgumentName,
     lowered: &LoweredArg<'_, M>,
     check: fn(Option<usize>, i128, i128, i128) -> Result<usize, Error>,
 ) -> Result<u32, Error> {
     match lowered.source {
-        // The cast is lossless, because `check` enforces the declared bounds, which are at most 2^31 − 1.
+        // `check` enforces the declared bounds, so the cast is lossless for any valid request. The engine
+        // rejects bounds above 2^31 − 1.
         ArgSource::Immediate(value) => Ok(check(None, value, lowered.lo, lowered.hi)? as u32),
         _ => Err(ShardError::NotOneNumber { argument }.into()),
     }
@@ -156,6 +158,7 @@ impl ShardTerms {
         let contract = encode_variant(&Determinism::ALL, &determinism) * 9
             + encode_variant(&TieBreak::ALL, &tie_break) * 3
             + encode_variant(&OutputOrdering::ALL, &ordering);
+        // A width of 1 checks only the general limit of 2^31 − 1 segments.
         let cluster_width = 1;
         // The order is that of `TERM_DESCRIPTORS`. The getters below depend on it too.
         Ok(Self([
@@ -249,8 +252,9 @@ pub(super) fn exchange_terms(
     Ok((all_terms.collect::<Result<_, Error>>()?, bandwidth_delay))
 }
 
-/// Tells all ranks whether each of them has succeeded. Returns `local_result`, unless that is `Ok` and
-/// another rank has failed. The error then names the first rank that failed.
+/// Exchanges a flag that says whether each rank's `local_result` is an error, so that all ranks fail if one
+/// does. A rank that has failed returns its own error, and the other ranks return one that names the lowest
+/// failed rank.
 pub(super) fn check_all_ranks_ready<T>(
     communicator: &impl Communicator,
     Place { rank, ranks }: Place,

@@ -135,6 +135,8 @@ impl Communicator for Threads {
             }
             Some(mismatched_len) => {
                 let (first_len, ours) = (state.sums.len(), words.len());
+                // Report a length that differs from this rank's: the first rank's if it does, and otherwise
+                // the recorded one.
                 let theirs = if first_len == ours { mismatched_len } else { first_len };
                 Err(ShardError::UnequalWords { theirs, ours }.into())
             }
@@ -146,7 +148,8 @@ impl Communicator for Threads {
         256 << 10
     }
 
-    /// Makes the other ranks return [`ShardError::Left`] instead of waiting for this rank.
+    /// Makes the other ranks return [`ShardError::Left`] instead of waiting for this rank. Every later
+    /// all-reduce of the group returns that error too.
     fn leave(&self) {
         self.rendezvous.lock().has_rank_left = true;
         self.rendezvous.state_changed.notify_all();

@@ -11,15 +11,17 @@ use crate::key::Key;
 /// The counts, lists and samples are empty unless the ranks [exchange samples](super#how-it-works).
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ShardWorkspaceLayout {
-    /// The candidate buffer, which holds the candidates of all ranks.
+    /// The buffer that the ranks exchange. It holds the *candidates*: the items that each rank offers for the
+    /// final selection.
     pub(super) candidate_bytes: usize,
     /// The number of candidates of each segment, as `u32`s.
     pub(super) count_bytes: usize,
-    /// The sorted lists of items that this rank has selected from its shard.
+    /// The items that this rank has selected from its shard, as one sorted *list* per segment.
     pub(super) list_bytes: usize,
     /// The keys that all ranks have sampled from their lists.
     pub(super) sample_bytes: usize,
-    /// The workspace of the two selections, which use it one after the other.
+    /// The scratch memory of the selection from the shard, which the selection from the candidates then
+    /// reuses.
     pub(super) scratch_bytes: usize,
 }
 
@@ -106,8 +108,8 @@ pub(super) struct DeviceItemBuffer {
 }
 
 impl DeviceItemBuffer {
-    /// Lays out `count` items in `memory`, which must be large enough. Each has a payload of `payload_bytes`
-    /// bytes.
+    /// Lays out `count` items in `memory`, which must be large enough. All keys come first, and then the
+    /// payloads, of `payload_bytes` bytes each.
     pub(super) fn new<K: Key>(memory: WorkspaceRegion, count: usize, payload_bytes: usize) -> Self {
         let (keys, payload) = memory.split_at(aligned_array_bytes(count, size_of::<K>()));
         Self {

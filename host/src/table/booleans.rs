@@ -31,7 +31,8 @@ impl BooleanRows {
     /// empty.
     pub(crate) fn row_starts(self) -> AxisStrides {
         let [outer_stride, inner_stride, _] = self.strides.map(|stride| stride as u64);
-        // A call has at most 2^31 − 1 rows, so clamping the size does not change the offset of any row.
+        // A call has at most 2^31 − 1 rows, so clamping the length of the middle dimension does not change
+        // the offset of any row.
         let inner_size = self.shape[1].min(i32::MAX as usize) as u32;
         AxisStrides { outer_stride, inner_stride, inner_size, reserved: 0 }
     }

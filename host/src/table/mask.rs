@@ -28,7 +28,7 @@ pub struct Mask<'a, M: Memory> {
     pub(crate) words: IntView<'a, M>,
     pub(crate) rows: TableLayout,
     /// The mask row of each segment, where a negative entry means that the segment is not masked. Without a
-    /// map, segment `i` uses row `i`.
+    /// map, segment `i` uses row `i`, or the only row of a shared mask.
     pub(crate) row_map: Option<IntView<'a, M>>,
     /// The range of segment lengths that the rows were built for. It is only known for a mask that comes from
     /// [`MaskBits`](crate::MaskBits).
@@ -77,7 +77,7 @@ impl<'a> Mask<'a, HostMemory> {
         match self.words {
             IntView::U32(words) => words,
             IntView::I32(words) => bytemuck::must_cast_slice(words),
-            // This cannot happen, because `MaskWord` is only implemented for `u32` and `i32`.
+            // Only a mask of booleans has another element type, and `check_is_packed` rejects such a mask.
             _ => &[],
         }
     }
@@ -85,7 +85,8 @@ impl<'a> Mask<'a, HostMemory> {
     /// Returns the words from the start of the row of `segment` to the end of the buffer, or `None` if the
     /// segment is not masked.
     ///
-    /// The segment's row must exist. Validation ensures that only if the segment has keys and a nonzero `k`.
+    /// The segment's row must exist. Validation does not check this for a segment that is empty or has a `k`
+    /// of 0.
     #[inline]
     pub(crate) fn words_for_segment(&self, segment: usize) -> Option<&'a [u32]> {
         let row = usize::try_from(table_row_index(&self.row_map, segment)).ok()?;
@@ -98,6 +99,7 @@ impl<'a> Mask<'a, HostMemory> {
         let Some(length_range) = self.length_range else { return Ok(()) };
         // A negative row means that the segment is not masked.
         let Ok(row) = usize::try_from(table_row_index(&self.row_map, segment)) else { return Ok(()) };
+        // A shared mask has no `row_lengths`. A row that does not exist is reported by another check.
         let mask_len = *self.row_lengths.get(row).unwrap_or(&length_range.max_len);
         (mask_len >= segment_len).ok_or(Error::MaskLength {
             segment: Some(segment),
@@ -221,7 +223,8 @@ impl<'a, M: Memory> Mask<'a, M> {
 
     /// Returns the mask for a call on a subset of the segments, whose segment `i` uses mask row `rows[i]`.
     ///
-    /// `rows` replaces any existing row map. A mask that is the same for all segments is returned unchanged.
+    /// `rows` replaces any existing row map. A shared mask without a row map is the same for all segments,
+    /// and is returned unchanged.
     pub(crate) fn remap_rows(self, rows: impl Input<'a, Elem = i64, Memory = M>) -> Self {
         if self.rows == TableLayout::Shared && self.row_map.is_none() { self } else { self.row_map(rows) }
     }

@@ -14,7 +14,8 @@ pub use pages::PageTable;
 /// How the buffer of a table is divided into rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TableLayout {
-    /// The whole buffer is one row, which all segments share.
+    /// The whole buffer is one row, which all segments share. A shared mask keeps this layout if it gets a
+    /// row map.
     Shared,
     /// Segment `i` uses row `i`. The buffer may have more rows than there are segments.
     Pitched(Spacing),
@@ -53,7 +54,8 @@ impl TableLayout {
         }
     }
 
-    /// Returns the number of rows that segments can refer to, for a buffer of `buffer_len` elements.
+    /// Returns the number of rows that segments can refer to, for a buffer of `buffer_len` elements. A mapped
+    /// table with a pitch of 0 has none.
     pub(crate) fn row_count(self, buffer_len: usize, segment_count: usize) -> usize {
         match self {
             Self::Shared => 1,
@@ -73,7 +75,8 @@ impl TableLayout {
 }
 
 /// Returns the index of the table row that `segment` uses: its entry in `row_map`, or `segment` itself if
-/// there is no map. The index is not checked, so it may be negative or beyond the last row.
+/// there is no map. The index is not checked, so it may be negative or beyond the last row. For a shared row,
+/// any index gives the same offset, because the pitch is 0.
 #[inline]
 pub(crate) fn table_row_index(row_map: &Option<IntView<'_, HostMemory>>, segment: usize) -> i128 {
     row_map.and_then(|map| map.get(segment)).unwrap_or(segment as i128)

@@ -42,9 +42,9 @@ impl<'a, M: Memory> PageTable<'a, M> {
     /// # Ok::<(), cluster_topk::Error>(())
     /// ```
     ///
-    /// The table has as many rows as fit in its buffer. An entry outside that range returns
-    /// [`Error::OutOfBounds`](crate::Error::OutOfBounds), unless the segment is empty or its `k` is 0. If the
-    /// map is in device memory, such an entry is clamped to the nearest row instead.
+    /// The table has as many rows as fit in its buffer. An element of `map` that is not the index of one of
+    /// these rows returns [`Error::OutOfBounds`](crate::Error::OutOfBounds), unless the segment is empty or
+    /// its `k` is 0. If the map is in device memory, such an element is clamped to the nearest row instead.
     #[must_use]
     pub fn row_map<T: Integer>(self, map: impl Input<'a, Elem = T, Memory = M>) -> Self {
         Self { rows: self.rows.with_row_map(), row_map: Some(T::int_view::<M>(map.into_view())), ..self }

@@ -59,7 +59,7 @@ fn every_layout_resolves_to_the_expected_segments() {
     assert_eq!(list_segments(resolve_shape!(windows.element_stride(2), 2)), (expected, 8));
 }
 
-/// An empty window may have any begin and end.
+/// A *window* is a segment with its own begin and end. An empty one need not be inside the keys.
 #[test]
 fn non_empty_windows_must_be_inside_the_keys() {
     let window_len = |begin: i64, end: i64| {
@@ -184,6 +184,7 @@ fn row_grid_must_match_the_rows_and_fit_the_keys() {
     assert_eq!(list_segments(resolve_grid(6, &[[2, 6], [3, 2]])), (permuted, 12));
     let too_short = Error::BufferTooShort { buffer: BufferName::Keys, required: 13, given: 12 };
     assert_eq!(resolve_grid(6, &[[2, 7], [3, 2]]).err(), Some(too_short));
+    // The wrong number of rows, no dimensions, no rows, and a product that overflows.
     for (rows, dimensions) in
         [(5, &[[2, 6], [3, 2]][..]), (1, &[]), (0, &[[0, 1]]), (2, &[[usize::MAX, 0]; 2])]
     {

@@ -1,10 +1,11 @@
 //! Validation of the arguments that the host can read.
 //!
-//! This file and `tables` have the checks that the CPU and GPU engines share, as pure functions of plain
-//! numbers. [`HostShape`] uses them to validate a whole call in host memory.
+//! This file, `tables` and `filters` have the checks that the CPU and GPU engines share, as pure functions of
+//! plain numbers. [`HostShape`] uses those of the first two to validate a whole selection in host memory.
 //!
 //! An engine runs these checks before it writes anything. Sizes are computed with 128 bits, so that no
-//! argument can make them overflow. A function named `checked_…` returns the value that it has validated.
+//! argument can make them overflow. A function named `checked_…` returns the value that it has validated, or
+//! a size that follows from it.
 
 pub(crate) mod filters;
 mod host;
@@ -50,7 +51,8 @@ pub(crate) fn required_size_count(segments: u64, next_n: usize, is_sequence: boo
     }
 }
 
-/// Returns the default pitch of rows with deferred lengths, which is the upper `bound` of the lengths.
+/// Returns the default pitch of rows whose lengths are in a buffer, which is the upper `bound` of the
+/// lengths.
 ///
 /// A wrong guess would silently select from the wrong keys. So if there are several rows, the length of the
 /// key buffer, `elements`, must be exactly `rows * bound`.
@@ -143,7 +145,8 @@ pub(crate) struct OutputRows {
     pub(crate) required_elements: u128,
 }
 
-/// Checks the output pitch, which defaults to `max_k`, and returns the geometry of the output rows.
+/// Checks that the output pitch keeps the output rows from overlapping, and returns their geometry. The pitch
+/// defaults to `max_k`.
 ///
 /// `max_k` and `max_size` are the declared bounds of `k` and of the segment length, so the result does not
 /// depend on values in device memory. `is_filled` says whether short rows are padded up to `k`. `pitch_name`
@@ -165,9 +168,9 @@ pub(crate) fn checked_output_rows(
     Ok(OutputRows { row_len, pitch, required_elements })
 }
 
-/// Validates segments that run along the middle axis of an array, and returns their number and their strides.
-/// Adjacent elements of the array are `element_stride` apart, and `max_length` is the declared bound of
-/// `length`.
+/// Validates segments that run along the middle axis of an array of shape `[outer, length, inner]`, and
+/// returns their number and their strides. Adjacent elements of the array are `element_stride` apart, and
+/// `max_length` is the declared bound of `length`.
 pub(crate) fn resolve_axis(
     [outer, length, inner]: [i128; 3],
     element_stride: usize,
@@ -331,6 +334,7 @@ mod tests {
             (segments, axis),
             (6, AxisStrides { outer_stride: 30, inner_stride: 2, inner_size: 3, reserved: 0 })
         );
+        // A segment's last key has the index 4, and its keys are `inner` × 2 elements apart.
         let last_key_offset =
             (0..segments).map(|segment| axis.first_key_offset(segment) + 4 * 3 * 2).max().unwrap();
         assert_eq!(elements_spanned_by_axis(axis, segments, 5), u128::from(last_key_offset + 1));

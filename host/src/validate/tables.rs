@@ -7,8 +7,8 @@ use crate::table::{Spacing, TableLayout};
 use core::ops::RangeInclusive;
 
 /// Checks that each row of a mask or page table has at least `min_width` elements, and that its buffer is
-/// long enough for `segments` segments. Returns the number of elements per row. `buffer` and `pitch_name` are
-/// only used in errors.
+/// long enough for `segments` segments, unless the layout is `Mapped`. Returns the number of elements per
+/// row. `buffer` and `pitch_name` are only used in errors.
 fn checked_table_width(
     buffer: BufferName,
     pitch_name: ArgumentName,
@@ -17,6 +17,7 @@ fn checked_table_width(
     min_width: u64,
 ) -> Result<u64, Error> {
     let required = match layout {
+        // All segments use the same row, and a call without segments needs none.
         TableLayout::Shared => u128::from(segments.min(1) * min_width),
         TableLayout::Pitched(Spacing { width, .. }) | TableLayout::Mapped(Spacing { width, .. })
             if segments > 0 && (width as u64) < min_width =>

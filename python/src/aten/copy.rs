@@ -1,5 +1,6 @@
-//! Copies tensors on the calling thread. torch's own copy uses several threads in cases where its `topk` does
-//! not, which we must avoid: see [`is_parallel_in_torch`](super::cpu_engine::is_parallel_in_torch).
+//! Copies tensors on the calling thread. torch's own copy uses several threads for some shapes for which its
+//! `topk` does not. Our kernel must not use threads for those shapes: see
+//! [`is_parallel_in_torch`](super::cpu_engine::is_parallel_in_torch).
 
 use super::stable_abi::TorchError;
 use super::tensor::Tensor;

@@ -15,9 +15,8 @@ pub(super) const MAX_SINGLE_THREAD_KEYS: usize = 1 << 15;
 /// Returns whether torch's kernel would use several threads for this shape. The library may use them only if
 /// torch would.
 ///
-/// The reason is that once OpenMP has started its threads, any parallel loop in the child of a fork hangs. A
-/// program that forks may therefore rely on a call being single-threaded if it is in torch, both before and
-/// after the fork.
+/// The reason is that once OpenMP has started its threads, any parallel loop in the child of a fork hangs. If
+/// torch runs a call on one thread, a program that forks may rely on that, both before and after the fork.
 pub(super) const fn is_parallel_in_torch(rows: usize, length: usize) -> bool {
     rows > 1 && rows.saturating_mul(length) > MAX_SINGLE_THREAD_KEYS
 }
@@ -51,8 +50,8 @@ struct ParallelForContext<'w> {
 
 /// Calls `work` on subranges of `0..count`, using torch's threads if `count` exceeds `grain`.
 ///
-/// A panic in `work` resumes on the calling thread, and a failure of torch panics too. The kernel catches
-/// either panic, and falls back to torch.
+/// A panic in `work` resumes on the calling thread, and a failure of torch panics too. Our `aten::topk`
+/// kernel catches either panic, and falls back to torch.
 pub(super) fn parallel_for(
     torch: &TorchApi,
     count: usize,

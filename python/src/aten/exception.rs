@@ -36,11 +36,13 @@ pub(super) struct FailedCall {
 }
 
 impl FailedCall {
-    /// Prepares to replay the call with a placeholder for `x`.
+    /// Prepares to replay the call with a placeholder for `x`. If torch's kernel was not found or the
+    /// placeholder cannot be allocated, there is no replay.
     pub(super) fn with_placeholder_keys(x: &Tensor, arguments: AtenTopkArgs) -> Self {
         let torch = x.torch;
         let prepare_replay = || {
             let (shape, device) = (x.shape()?, x.device()?);
+            // Entry 0 is the CPU kernel, and entry 1 the CUDA kernel.
             let kernel = torch.native_topk_kernels[usize::from(device.device_type != torch.cpu_device_type)]
                 .ok_or(TorchError)?;
             let strides = Dims::<i64>::from_elem(0, shape.len());
@@ -52,8 +54,8 @@ impl FailedCall {
         Self { torch, arguments, replay: prepare_replay().ok(), message: None }
     }
 
-    /// Describes a call whose input has lost its storage. It is not replayed, because torch's kernel does not
-    /// always check the storage.
+    /// Describes a call whose input's storage has been freed or is too small. The call is not replayed,
+    /// because torch's kernel does not always check the storage.
     pub(super) const fn for_missing_storage(torch: &'static TorchApi, arguments: AtenTopkArgs) -> Self {
         let text = c"topk: the tensor has elements, but its storage has been freed or is too small for them";
         Self { torch, arguments, replay: None, message: Some(text) }

@@ -76,15 +76,15 @@ pub(super) struct AtenWorkload {
 
 impl AtenWorkload {
     /// Returns whether the call has many rows of a single key. torch is faster for those on the CPU, and its
-    /// result is the same because there are no ties.
+    /// result is the same as the library's, because such a row has no ties.
     pub(super) const fn is_trivial_copy(self) -> bool {
         const MIN_ROWS_TO_FALL_BACK: usize = 128;
         self.length == 1 && self.rows >= MIN_ROWS_TO_FALL_BACK
     }
 
-    /// Returns whether an unsorted call would lose more time by sorting than the library's selection saves.
-    /// The library must sort to make the order reproducible, whereas torch gets a fixed order from prefix
-    /// sums. The thresholds are estimates.
+    /// Returns whether an unsorted call on a GPU would lose more time by sorting than the library's selection
+    /// saves. The library must sort to make the order reproducible, whereas torch gets a fixed order from
+    /// prefix sums. The thresholds are estimates.
     const fn needs_costly_extra_sort(self) -> bool {
         // The sort counts as costly if the call selects at least about a quarter of each row.
         const MAX_KEYS_PER_ITEM: usize = 4;

@@ -59,6 +59,7 @@ unsafe fn handle_call(stack: *mut u64) -> Option<FailedCall> {
         }
         failure => {
             FALLBACK_CALLS.fetch_add(1, Ordering::Relaxed);
+            // Whether every call with these arguments falls back, rather than only this one.
             let always_falls_back = match failure {
                 // Skip the fallback, in which older versions of torch would log the exception with a
                 // backtrace.
@@ -74,14 +75,16 @@ unsafe fn handle_call(stack: *mut u64) -> Option<FailedCall> {
                     | FallbackReason::TorchIsFaster,
                 )) => true,
                 Ok(Err(FallbackReason::LibraryFailed(error))) => handle_library_error(&x, &error),
+                // The only remaining case is `TorchFailed`.
                 Ok(_) => false,
                 Err(panic) => {
                     warn_of_failure(torch, panic_message(&*panic));
                     false
                 }
             };
-            // If the library may handle the same call next time, it will then sort the results. Sort them now
-            // too, because activation checkpointing runs a call twice and needs the same order both times.
+            // Unless this call always falls back, the library may handle it next time, and on a GPU will then
+            // sort the results. Sort them now too: activation checkpointing runs a call twice and needs the
+            // same order both times.
             arguments.sorted |= !always_falls_back;
             fall_back_to_torch(&x, arguments)
         }
@@ -134,9 +137,10 @@ fn fall_back_to_torch(
     Ok(results)
 }
 
-/// Warns about an error from the library, unless the error is expected in normal use, such as a lack of
-/// memory or a shape beyond the library's limits. Returns whether every call with the same arguments will
-/// fall back to torch, rather than only this one.
+/// Handles an error from the library. Disables the GPU if the error shows that it is unusable. Warns about
+/// the first disabled GPU and the first other error, except for errors that are expected in normal use, such
+/// as a lack of memory or a shape beyond the library's limits. Returns whether every call with the same
+/// arguments will fall back to torch, rather than only this one.
 fn handle_library_error(x: &Tensor, error: &Error) -> bool {
     static HAS_WARNED: AtomicBool = AtomicBool::new(false);
     let torch = x.torch;

@@ -58,7 +58,8 @@ pub(crate) fn aten_unregister() {
     REGISTRATIONS.lock().unwrap_or_else(PoisonError::into_inner).clear();
 }
 
-/// Returns the number of calls that the library has handled, and the number that have fallen back to torch.
+/// Returns the number of calls that the library has handled, and the number that have fallen back to torch or
+/// were invalid.
 #[pyfunction]
 pub(crate) fn aten_counts() -> (u64, u64) {
     (kernel::HANDLED_CALLS.load(Ordering::Relaxed), kernel::FALLBACK_CALLS.load(Ordering::Relaxed))

@@ -19,8 +19,8 @@ use cluster_topk::partial_checks::check_shape_limits;
 use cluster_topk::requirement::{Contract, OutputOrdering};
 use cluster_topk::{Direction, Error, KeyType};
 
-/// On the CPU, an input of up to this many keys may always be copied. A larger one is not copied if the copy
-/// would be more than twice the size of its memory, as for a broadcast.
+/// On the CPU, an input of up to this many keys may always be copied. For a larger input, the call falls back
+/// to torch instead if the copy would be more than twice the size of the input's memory, as for a broadcast.
 const ALWAYS_COPYABLE_KEYS: usize = 1 << 24;
 
 /// The arguments of `aten::topk` other than the input tensor.
@@ -52,7 +52,8 @@ pub(super) enum FallbackReason {
     StorageTooSmall,
     /// An earlier call has found that the library cannot use this GPU.
     GpuDisabled,
-    /// torch's kernel is expected to be faster for every call with this shape and these arguments.
+    /// torch's kernel is expected to be faster for every call with this shape, these strides and these
+    /// arguments.
     TorchIsFaster,
     /// A function of torch has failed, most likely because it ran out of memory.
     TorchFailed,
@@ -105,6 +106,7 @@ pub(super) fn select(x: &Tensor, arguments: AtenTopkArgs) -> Result<[Tensor; 2],
         .then(|| gpu_engine::current_stream_engine(torch, device.index, workload))
         .transpose()?;
 
+    // *Uneven* rows have no common pitch. `UnevenStrategy` may still find a way to read them in place.
     let uneven_call = UnevenCall { dim, k, is_on_gpu: gpu.is_some(), has_row_results: false };
     let in_place = rows_without_copy(x, key_type, uneven_call)?;
     // A view with overlapping elements, such as sliding windows or a broadcast, can have far more keys than
@@ -134,6 +136,7 @@ pub(super) fn select(x: &Tensor, arguments: AtenTopkArgs) -> Result<[Tensor; 2],
     let (rows, keys, uneven) = match in_place {
         Some(in_place) => in_place,
         None => {
+            // Make `dim` the innermost dimension of the copy, so that each row is contiguous.
             let strides = dense_strides(shape, (inner > 1).then_some(dim));
             copy = allocate_scratch(shape, &strides, key_type)?;
             copy_tensor(&copy, x, key_type)?;
@@ -142,8 +145,9 @@ pub(super) fn select(x: &Tensor, arguments: AtenTopkArgs) -> Result<[Tensor; 2],
         }
     };
 
-    // The engine may write more rows than the results have, or write `dim` as the last dimension. In those
-    // cases it writes temporary tensors, which are then copied to the results.
+    // The engine may select from a *superset* of evenly spaced rows that includes the uneven ones, and so
+    // write more rows than the results have. It may also write `dim` as the last dimension. In those cases it
+    // writes temporary tensors, which are then copied to the results.
     let superset = uneven.as_ref().and_then(UnevenStrategy::as_superset);
     let item_count = superset.map_or(row_count, |superset| superset.row_count) * k;
     let is_dim_moved_last = matches!(rows, RowLayout::Pitched { .. }) && inner > 1;
@@ -159,8 +163,8 @@ pub(super) fn select(x: &Tensor, arguments: AtenTopkArgs) -> Result<[Tensor; 2],
         None => None,
     };
     let [values, indices] = temporaries.as_ref().unwrap_or(&results);
-    // Activation checkpointing may repeat the call, and needs the same order both times. On a GPU that takes
-    // a sort, whereas the CPU engine is always reproducible.
+    // Activation checkpointing may repeat the call, and needs the same order both times. On a GPU only a sort
+    // guarantees that, whereas the CPU engine is always reproducible.
     let is_sorted = arguments.sorted || gpu.is_some() || is_sorted_by_torch(k, length);
     let ordering = if is_sorted { OutputOrdering::StableSorted } else { OutputOrdering::Unsorted };
     let call = PlainTopk {
@@ -207,7 +211,8 @@ pub(super) fn select(x: &Tensor, arguments: AtenTopkArgs) -> Result<[Tensor; 2],
     Ok(results)
 }
 
-/// Returns the layout and memory of the rows of `x`, or `None` if `x` must be copied first.
+/// Returns the layout and memory of the rows of `x`, and the strategy for reading them if they have no common
+/// pitch. Returns `None` if `x` must be copied first.
 fn rows_without_copy(
     x: &Tensor,
     key_type: KeyType,

@@ -18,9 +18,9 @@ pub(super) type TensorHandle = *mut c_void;
 /// its arguments from the stack, which has one 64-bit entry per value, and leaves its results there.
 pub(super) type BoxedKernelFn = unsafe extern "C-unwind" fn(*mut u64, u64, u64);
 
-/// torch 2.10, the first version that has all the required functions. The major version is in the top byte,
-/// and the minor version in the next. When it is passed this version, a later torch uses the stack layout of
-/// 2.10.
+/// The ABI version that we pass to torch: 2.10, the first that has all the required functions. The major
+/// version is in the top byte, and the minor version in the next. A later torch then lays out the stack of a
+/// boxed kernel as 2.10 does.
 pub(super) const STABLE_ABI_VERSION: u64 = 2 << 56 | 10 << 48;
 
 /// The function and file name that torch's messages show as their origin.
@@ -135,8 +135,8 @@ pub(crate) struct TorchApi {
     /// Creates a reference to the tensor in a Python object. Versions before 2.14 lack this function.
     pub(super) tensor_from_pyobject:
         Option<unsafe extern "C" fn(*mut c_void, *mut TensorHandle) -> TorchStatus>,
-    /// Returns the message of this thread's last exception. Older versions lack this function, and log the
-    /// message.
+    /// Returns the message of this thread's last exception. Older versions of torch lack this function, and
+    /// log the message instead.
     pub(super) last_error: Option<unsafe extern "C" fn() -> *const c_char>,
     /// `at::cpu::topk` and `at::cuda::topk`. They are not part of the stable interface, so they are used only
     /// to reproduce the class and message of torch's exceptions.
@@ -202,6 +202,7 @@ impl TorchApi {
         self.dtype_codes[position.expect("the dtype is supported")]
     }
 
+    /// Registers `kernel` for `aten::topk` under `dispatch_key`, until the result is dropped.
     pub(super) fn register_topk_kernel(
         &'static self,
         dispatch_key: &CStr,

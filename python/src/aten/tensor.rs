@@ -68,7 +68,8 @@ impl Tensor {
         self.handle
     }
 
-    /// Allocates an uninitialised tensor with torch's allocator.
+    /// Allocates an uninitialised tensor with torch's allocator. `dtype` is torch's code for the element
+    /// type.
     pub(super) fn empty(
         torch: &'static TorchApi,
         (shape, strides): (&[usize], &[i64]),
@@ -93,6 +94,7 @@ impl Tensor {
         Ok(Self { torch, handle })
     }
 
+    /// Returns another reference to the same tensor. No elements are copied.
     pub(super) fn clone_reference(&self) -> Result<Self, TorchError> {
         let clone = Self::undefined(self.torch)?;
         // SAFETY: both handles are alive.
@@ -125,6 +127,7 @@ impl Tensor {
         self.get_per_dim_property(self.torch.functions.sizes)
     }
 
+    /// Returns torch's code for the element type, which [`TorchApi::key_type`] converts.
     pub(super) fn dtype(&self) -> Result<i32, TorchError> {
         self.get_property(self.torch.functions.dtype)
     }
@@ -141,8 +144,8 @@ impl Tensor {
         self.get_per_dim_property(self.torch.functions.strides)
     }
 
-    /// Returns the tensor's [span](array::element_span). torch's strides are never negative, so every tensor
-    /// has one.
+    /// Returns the [span](array::element_span) of a non-empty tensor: the number of elements from its first
+    /// to its last, including any gaps.
     pub(super) fn element_span(&self) -> Result<usize, TorchError> {
         array::element_span(self.shape()?, self.strides()?).map(|(span, _)| span).ok_or(TorchError)
     }

@@ -1,8 +1,8 @@
 //! Matches the order that torch's CPU kernel gives with `sorted=False`.
 //!
 //! torch guarantees no order in that case. However, its kernel always puts the k-th key last, and programs
-//! use that key as a threshold. It also sorts all items if the row length is at least 64 × `k`. Our kernel
-//! does both too.
+//! use that key as a threshold. It also sorts all items if the row length is at least 64 × `k`. On the CPU,
+//! our kernel does both too.
 
 use super::cpu_engine::{MAX_SINGLE_THREAD_KEYS, parallel_for};
 use super::stable_abi::TorchApi;
@@ -32,7 +32,8 @@ pub(super) unsafe fn move_kth_to_end(
     // A *block* here is the `[k, inner]` part of an output for one index along `outer`. It holds `inner`
     // interleaved rows.
     let block_len = k * inner;
-    parallel_for(torch, outer, MAX_SINGLE_THREAD_KEYS.div_ceil(block_len), &|blocks| {
+    let min_blocks_per_thread = MAX_SINGLE_THREAD_KEYS.div_ceil(block_len);
+    parallel_for(torch, outer, min_blocks_per_thread, &|blocks| {
         let thread_part = |buffer: Buffer| Buffer {
             len: blocks.len() * block_len,
             ..buffer.skip(blocks.start * block_len)

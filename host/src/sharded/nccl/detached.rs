@@ -25,10 +25,13 @@ pub(super) fn spawn_and_wait(limit: Duration, work: impl FnOnce() + Send + 'stat
     let (sender, receiver) = mpsc::channel();
     let _detached = thread::Builder::new().spawn(move || {
         work();
+        // Mentioning `sender` moves it into this thread, and dropping it tells the receiver that the work is
+        // done.
         drop(sender);
     });
     if receiver.recv_timeout(limit) == Err(mpsc::RecvTimeoutError::Timeout) {
         let mut pending = PENDING_WORK.lock().unwrap_or_else(PoisonError::into_inner);
+        // Forget the threads that have finished in the meantime.
         pending.retain(|receiver| receiver.try_recv() == Err(mpsc::TryRecvError::Empty));
         pending.push(receiver);
         // The process would crash if a thread were still inside NCCL when NCCL's own exit handlers run.

@@ -41,13 +41,15 @@ type NcclCommHandle = *mut c_void;
 #[derive(Debug)]
 pub(super) struct NcclFunctions {
     pub(super) get_unique_id: unsafe extern "C" fn(*mut NcclId) -> c_int,
+    /// Takes `(result, rank_count, id, rank)`.
     pub(super) comm_init_rank: unsafe extern "C" fn(*mut NcclCommHandle, c_int, NcclId, c_int) -> c_int,
-    /// This function exists only in NCCL 2.14 and later.
+    /// Takes the arguments of `comm_init_rank`, and a configuration. It exists only in NCCL 2.14 and later.
     pub(super) comm_init_rank_config:
         Option<unsafe extern "C" fn(*mut NcclCommHandle, c_int, NcclId, c_int, *mut NcclConfig) -> c_int>,
     pub(super) comm_get_async_error: unsafe extern "C" fn(NcclCommHandle, *mut c_int) -> c_int,
     pub(super) comm_abort: unsafe extern "C" fn(NcclCommHandle) -> c_int,
     pub(super) comm_destroy: unsafe extern "C" fn(NcclCommHandle) -> c_int,
+    /// Takes `(input, output, element_count, data_type, operation, communicator, stream)`.
     pub(super) all_reduce: unsafe extern "C" fn(
         *const c_void,
         *mut c_void,
@@ -89,7 +91,8 @@ impl NcclFunctions {
         })
     }
 
-    /// Returns NCCL's functions, and loads the library on the first call.
+    /// Returns NCCL's functions, and loads the library on the first call. A failure to load it is not
+    /// retried.
     pub(super) fn get() -> Result<&'static Self, Error> {
         static FUNCTIONS: OnceLock<Result<NcclFunctions, ShardError>> = OnceLock::new();
         FUNCTIONS.get_or_init(Self::load).as_ref().map_err(|error| error.clone().into())

@@ -24,9 +24,10 @@ use library::{NCCL_IN_PROGRESS, NCCL_SUM, NCCL_UINT32, NcclConfig, NcclFunctions
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// The timeout for dropping a communicator that has no time limit of its own. It applies to the wait for the
-/// stream, and again to the wait for NCCL to free the communicator. It is generous, because a communicator
-/// whose stream is still busy afterwards is aborted, which ruins any call that is still running.
+/// The timeout for shutting down a communicator that has no time limit of its own. `drop` waits this long for
+/// the stream, and `drop` and `abort` wait this long for NCCL to free the communicator. It is generous,
+/// because a communicator whose stream is still busy afterwards is aborted, which ruins any call that is
+/// still running.
 const DEFAULT_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// An NCCL unique id, which identifies a group of ranks.
@@ -205,13 +206,15 @@ impl Nccl {
             .ok_or(ShardError::OutOfStep.into())
     }
 
-    /// Waits until NCCL has finished processing the function `call`, but not for any work on the stream.
+    /// Waits until the communicator is no longer busy with the previous NCCL function, but not for any work
+    /// on the stream. `call` is that function's name, for errors.
     fn wait_for_nccl(&self, call: &'static str) -> Result<(), Error> {
         self.poll_until_done(call, self.time_limit, || Ok(true))
     }
 
-    /// Waits until NCCL has finished processing the function `call`, and `is_done` returns true. If an error
-    /// occurs or `limit` expires, this aborts the communicator.
+    /// Waits until the communicator is no longer busy with the previous NCCL function, and `is_done` returns
+    /// true. `call` is that function's name, for errors. If an error occurs or `limit` expires, this aborts
+    /// the communicator.
     fn poll_until_done(
         &self,
         call: &'static str,
@@ -256,11 +259,12 @@ impl Nccl {
         let Ok(handle) = self.handle().map(AtomicPtr::new) else { return };
         self.communicator.store(core::ptr::null_mut(), Relaxed);
         let gpu = self.gpu.clone();
-        // If a graph contains a call, do not wait at all. The caller may only destroy that graph later.
+        // If a graph may contain a call, do not wait at all: `free` blocks until the graph is destroyed, and
+        // the caller may not destroy it until this function has returned.
         let limit = if self.is_captured.load(Relaxed) { Some(Duration::ZERO) } else { self.time_limit };
         detached::spawn_and_wait(limit.unwrap_or(DEFAULT_SHUTDOWN_TIMEOUT), move || {
-            // NCCL restores the thread's current device when it finishes. If the thread had none, that would
-            // create a context on device 0.
+            // NCCL restores the thread's current device when it finishes. On a new thread that has none, this
+            // would create a context on device 0, so make the engine's device current first.
             let _ = gpu.make_current();
             // SAFETY: the handle was live, and `self` has given it up, so nothing else uses it. An error
             // cannot be returned from here.

@@ -34,7 +34,8 @@ pub(super) struct HostPageTable<'a> {
 }
 
 impl HostPageTable<'_> {
-    /// Checks that the page table translates each key of `segment` to an index within `output_range`.
+    /// Checks that the page table translates each key of `segment` to an index within `output_range`. A key
+    /// that cannot be selected may also have a negative index.
     ///
     /// The segment has `len` keys, which must not be 0, and the index offset `offset`. The caller must have
     /// checked that the segment's table row exists and covers its keys. `may_select` says whether the key
@@ -72,8 +73,9 @@ impl HostPageTable<'_> {
 }
 
 impl HostShape<'_> {
-    /// Checks that the page table covers every key, and that every translated index fits the output type.
-    /// `length_bound` is the declared bound of the segment length.
+    /// Checks that the page table covers every key, and that every translated index fits the output type. A
+    /// call that has neither index offsets nor a page table always passes. `length_bound` is the upper bound
+    /// of the segment length that `resolve_segments` returns.
     pub(super) fn check_indices<K: Key>(
         &self,
         call: &Call<'_, '_, K, HostMemory>,
@@ -107,6 +109,8 @@ impl HostShape<'_> {
             output_range.check_contains_range(0, offset, 1)?;
         }
         let skipped_bits = eligibility.skipped_key_bits(K::TYPE);
+        // A key can be selected if `always_first` or `always_last` includes it, or if it is neither masked
+        // nor a skipped −∞.
         let may_select = |segment: usize, index: usize| {
             let HostSegment { start, len, .. } = self.segment(segment);
             let words = eligibility.mask.and_then(|mask| mask.words_for_segment(segment));
@@ -141,8 +145,8 @@ impl HostShape<'_> {
             return covers_zero_to(output_range, index_bound);
         };
         let (Some(entries), None) = (entries, row_map) else { return false };
-        // The bound below reads every entry of each segment's table row. That is only worthwhile if the
-        // longest segment uses about a quarter of a table row or more.
+        // Computing `page_bound` reads every entry of each segment's table row. That is only worthwhile if
+        // the longest segment uses about a quarter of a table row or more.
         let keys_per_table_row = pitch.saturating_mul(page_size) as u64;
         if keys_per_table_row > 4 * self.max_segment_size + page_size as u64 {
             return false;
@@ -188,6 +192,7 @@ impl HostShape<'_> {
                 let valid_range = page_table_range.as_ref().unwrap_or(output_range);
                 valid_range.check_contains_range(segment, offset, len as u64)?;
             }
+            // A segment that selects nothing never reads the page table.
             let Some(pages) = page_table.as_ref().filter(|_| len > 0 && k > 0) else { continue };
             if let Some(value) = pages.row_map.and_then(|map| map.get(segment)) {
                 let hi = pages.row_count as i128 - 1;

@@ -23,7 +23,7 @@ pub(crate) struct HostShape<'a> {
     pub(crate) num_segments: usize,
     /// The actual length of the longest segment, which may be less than the declared bound.
     pub(crate) max_segment_size: u64,
-    /// The upper bound of `k`.
+    /// The value of an immediate `k`, and otherwise the declared upper bound of `k`.
     pub(crate) max_k: u64,
     /// The sum of the segment lengths.
     pub(crate) total_keys: u128,
@@ -49,7 +49,8 @@ pub(crate) struct HostSegment {
 }
 
 /// A validated [`SegmentLayout`]. `pitch` is the distance between rows, and `stride` is the distance between
-/// adjacent keys, both in elements.
+/// adjacent keys, both in elements. `starts`, `offsets`, `begins` and `ends` count keys, so they are
+/// multiplied by `stride`. A *window* is a segment with its own begin and end.
 #[derive(Clone, Copy)]
 enum ResolvedLayout<'a> {
     Axis { axis: AxisStrides, length: usize },
@@ -82,7 +83,8 @@ impl core::fmt::Debug for ResolvedLayout<'_> {
     }
 }
 
-/// The validated lengths or values of `k`: one for all segments, or one per segment.
+/// The validated values of an argument such as the segment length or `k`: one for all segments, or one per
+/// segment.
 #[derive(Clone, Copy)]
 enum SegmentValues<'a> {
     Uniform(usize),
@@ -184,14 +186,15 @@ impl HostShape<'_> {
             )
     }
 
-    /// Returns whether the segments form a [`RowGrid`] in which adjacent rows start more than two row lengths
-    /// apart. The CPU engine uses this to decide how to prefetch short rows.
+    /// Returns whether the segments form a [`RowGrid`] whose innermost pitch is more than twice the row
+    /// length. The CPU engine uses this to decide how to prefetch short rows.
     pub(crate) const fn has_scattered_rows(&self) -> bool {
         matches!(self.layout, ResolvedLayout::RowGrid { grid, length } if grid.inner_pitch() > 2 * length)
     }
 
     /// Returns the start of segment `first`, if the segments `first..first + count` are the segments
-    /// `0..count` shifted by that many elements.
+    /// `0..count` shifted by that many elements. Only [uniform](Self::is_uniform) calls are examined, and any
+    /// other returns `None`.
     ///
     /// A caller that has already looked up the segments `0..count` can then reuse them, and only add the
     /// offset.
@@ -222,6 +225,7 @@ impl HostShape<'_> {
     /// This gives the same result as calling [`segment`](Self::segment) for each one. It is faster for common
     /// layouts, because it does not branch on the integer type or divide for every segment.
     pub(crate) fn look_up_segments(&self, first: usize, out: &mut [HostSegment]) {
+        // `try_for_each::<!>` is a loop that cannot fail, and that branches on the integer type only once.
         if let ResolvedLayout::Rows { pitch, size: SegmentValues::PerSegment(sizes) } = self.layout {
             let Ok(()) = sizes.try_for_each::<!>(first..first + out.len(), |i, size| {
                 out[i - first] = HostSegment {
@@ -245,6 +249,8 @@ impl HostShape<'_> {
             return;
         }
         if let ResolvedLayout::RowGrid { grid, length } = self.layout {
+            // The rows of a *run* differ only in the innermost dimension, so only the first of them needs
+            // `locate_row`.
             let (mut start, mut rows_left_in_run) = (0, 0);
             for (i, slot) in (first..).zip(out) {
                 (start, rows_left_in_run) = if rows_left_in_run > 1 {

@@ -114,7 +114,8 @@ pub struct SelectionToCheck<'a> {
     pub page_table: Option<(TableToCheck<'a>, MaybeKnownIntegers<'a>, usize)>,
     /// The type of the output indices.
     pub index_type: KeyType,
-    /// The number of items that the output has room for, if the results are packed.
+    /// The number of items that the output has room for, if the results are *packed*: stored row after row,
+    /// without padding.
     pub packed_capacity: Option<usize>,
 }
 
@@ -164,8 +165,9 @@ impl<'a> RowsToCheck<'a> {
                         rows(size, starts, SizeRule { are_ends: sizes_are_ends, next_n, span: None })
                     }
                     (ends, starts) => {
-                        // The lengths are unknown, so check the starts or the ends on their own. `ends` is
-                        // only set here if the sizes are end positions.
+                        // The sizes are unknown, or they are ends without known starts, so check the starts
+                        // or the ends on their own. Ends that several rows share (`next_n` > 1) are not
+                        // checked.
                         MaybeKnownIntegers(starts).check_all_in_range(ArgumentName::Start, [0, length])?;
                         MaybeKnownIntegers(ends.filter(|_| next_n == 1))
                             .check_all_in_range(ArgumentName::End, [i128::MIN, length])?;
@@ -198,8 +200,8 @@ impl TableToCheck<'_> {
 }
 
 impl SelectionToCheck<'_> {
-    /// Validates the selection. The checks run in the same order as on the CPU engine, so they report the
-    /// same error.
+    /// Validates the known arguments of the selection. The checks run in the same order as on the CPU engine,
+    /// so they report the same error.
     ///
     /// # Errors
     ///
@@ -231,6 +233,7 @@ impl SelectionToCheck<'_> {
         if self.index_offsets.is_some() || self.page_table.is_some() {
             shape.check_index_map(&self.index_map(), &|_, _| !may_exclude_keys)?;
         }
+        // The number of packed items is known only if no key can be excluded.
         let Some(capacity) = self.packed_capacity.filter(|_| !may_exclude_keys) else { return Ok(()) };
         let item_counts = (0..row_count).map(|row| shape.segment(row)).map(|row| row.k.min(row.len) as u128);
         check_buffer_len(BufferName::KeysOut, item_counts.sum(), capacity)
@@ -241,6 +244,7 @@ impl SelectionToCheck<'_> {
         let offsets = match self.index_offsets {
             None => Some(ArgSource::Immediate(0)),
             Some(MaybeKnownIntegers(known)) => known.map(IntView::shorten_lifetime).map(|offsets| {
+                // `Deferred` applies the only element to all rows.
                 if offsets.len() == 1 { ArgSource::Deferred(offsets) } else { ArgSource::Sequence(offsets) }
             }),
         };

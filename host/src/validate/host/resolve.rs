@@ -72,9 +72,11 @@ impl<'a> HostShape<'a> {
     ///
     /// `stride` is the distance between adjacent keys of a segment, in elements.
     ///
-    /// Returns the shape and the declared bound of the segment length. The shape's output rows and
-    /// `total_keys` are not set yet. Outputs are checked against the bound instead of the actual lengths, so
-    /// that their required size does not depend on the data.
+    /// Returns the shape and an upper bound of the segment length. That is the length itself if it is
+    /// immediate, and otherwise the declared bound, reduced to what the lengths' integer type or (for ragged
+    /// segments and windows) the key buffer allows. The shape's output rows and `total_keys` are not set yet.
+    /// Outputs are checked against the bound instead of the actual lengths, so that their required size does
+    /// not depend on the data.
     #[inline]
     pub(super) fn resolve_segments(
         layout: &SegmentLayout<'a, HostMemory>,
@@ -92,6 +94,8 @@ impl<'a> HostShape<'a> {
         let mut axis = AxisStrides::NONE;
         // Checking ragged offsets also finds the longest segment, which saves a pass over them below.
         let mut known_max_size = None;
+        // A width of 1 checks only the general limit of 2^31 − 1 segments.
+        let cluster_width = 1;
         let (num_segments, length_bound, layout) = match layout {
             SegmentLayout::Axis { outer, length, inner, element_stride, max_length } => {
                 let segments;
@@ -100,7 +104,7 @@ impl<'a> HostShape<'a> {
                 (segments as usize, length as u64, ResolvedLayout::Axis { axis, length })
             }
             SegmentLayout::Rows { count, size, pitch, starts, size_rule } => {
-                let segments = checked_segment_count(*count, 1)? as usize;
+                let segments = checked_segment_count(*count, cluster_width)? as usize;
                 let mut length_bound = check_bounds(ArgumentName::SegmentSize, size.lo, size.hi)?;
                 let sizes = resolve_sizes(size, *size_rule, *starts, segments)?;
                 if let ArgSource::Immediate(_) = size.source {
@@ -122,13 +126,14 @@ impl<'a> HostShape<'a> {
                 (segments, size.source.clamp_bound_to_type(length_bound), layout)
             }
             SegmentLayout::Ragged { offsets, max_length } => {
-                let segments = checked_segment_count(offsets.len().saturating_sub(1) as i128, 1)? as usize;
+                let segments =
+                    checked_segment_count(offsets.len().saturating_sub(1) as i128, cluster_width)? as usize;
                 let length_bound = checked_max_length(*max_length)?;
                 known_max_size = Some(check_offsets(offsets, key_count, length_bound)?);
                 (segments, length_bound.min(key_count), ResolvedLayout::Ragged { offsets: *offsets, stride })
             }
             SegmentLayout::Windows { begins, ends, max_length } => {
-                let segments = checked_segment_count(begins.len() as i128, 1)? as usize;
+                let segments = checked_segment_count(begins.len() as i128, cluster_width)? as usize;
                 check_buffer_len(BufferName::Ends, segments as u128, ends.len())?;
                 let length_bound = checked_max_length(*max_length)?;
                 check_windows(begins, ends, key_count, length_bound)?;
@@ -222,7 +227,9 @@ impl<'a> HostShape<'a> {
     }
 
     /// Rearranges the rows of this shape as a [`RowGrid`] with the given `dimensions`, and repeats the checks
-    /// that depend on where the rows are. `call` must be the call from which the shape was resolved.
+    /// that depend on where the rows are. `call` must be the call from which the shape was resolved. Returns
+    /// [`Error::NotRows`] unless the rows have one nonzero length and no starts, and the grid has the same
+    /// number of rows.
     pub(crate) fn with_row_grid<K: Key>(
         mut self,
         call: &Call<'a, '_, K, HostMemory>,
@@ -252,6 +259,7 @@ impl<'a> HostShape<'a> {
 
     /// Sets `total_keys`, and returns the number of elements that the key buffer must have.
     fn count_keys_and_extent(&mut self, stride: usize) -> u128 {
+        // The span of a single row of `keys` keys, whose pitch does not matter.
         let elements_spanned_by_keys = |keys: u64| elements_spanned_by_rows(1, 0, keys, stride);
         match self.layout {
             ResolvedLayout::Axis { axis, length } => {
@@ -395,7 +403,8 @@ fn check_offsets(offsets: &IntView<'_, HostMemory>, key_count: u64, max_length: 
     Ok(longest)
 }
 
-/// Checks that no row has a negative start, or ends beyond `limit` keys. Empty rows are checked too.
+/// Checks that no row has a negative start, and that no row's start plus its length exceeds `limit`, in keys.
+/// Empty rows are checked too.
 fn check_starts(
     starts: &IntView<'_, HostMemory>,
     sizes: &SegmentValues<'_>,
@@ -410,7 +419,8 @@ fn check_starts(
     })
 }
 
-/// Checks that each non-empty window is within `0..key_count`, and is not longer than `max_length`.
+/// Checks that each non-empty window is within `0..key_count`, and is not longer than `max_length`. A window
+/// is empty if its end is at most its begin, or at most 0.
 fn check_windows(
     begins: &IntView<'_, HostMemory>,
     ends: &IntView<'_, HostMemory>,
