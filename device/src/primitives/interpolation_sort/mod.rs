@@ -294,6 +294,7 @@ impl<W: OrderedKey, const ITEMS: usize> InterpolationSorter<W, ITEMS> {
     /// All threads of the block must call this function together, with the same `count` and `k`. They must
     /// first call [`clear_fine_histogram`](Self::clear_fine_histogram) and then pass a barrier. `k` must be
     /// at least 1, and at least `k` items must be in buckets of the fine histogram, rather than discarded.
+    /// `count` must not exceed the [`capacity`](Self::capacity).
     #[inline(always)]
     pub unsafe fn assign_positions(
         &self,

@@ -39,7 +39,8 @@ use cluster_topk_abi::params::Flags;
 /// # Safety
 ///
 /// All threads of the group must call this together, before any other step of the selection, with 0 < `k` <
-/// the segment's length. `T` must stream its chunks.
+/// the segment's length. `T` must use the search for large k and stream its chunks, and the segment must be
+/// contiguous.
 #[inline(always)]
 pub(super) unsafe fn select<K: Key, T>(
     segment: &Segment<'_, K>,

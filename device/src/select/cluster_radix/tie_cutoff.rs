@@ -108,9 +108,9 @@ impl TieCutoff {
     ///
     /// # Safety
     ///
-    /// All threads of the block must call this together. The block's histogram must be empty, and a barrier
-    /// must have followed the last access to it. The conditions of `ChunkRange::for_each_tile` apply too,
-    /// because the search sweeps over the keys.
+    /// All threads of the block must call this together, with the same `tied_key` and `k`, and `k` must be at
+    /// least 1. The block's histogram must be empty, and a barrier must have followed the last access to it.
+    /// The conditions of `ChunkRange::for_each_tile` apply too, because the search sweeps over the keys.
     #[inline(always)]
     pub(super) unsafe fn find<K: Key, T>(
         candidates: &RadixCandidates<'_, '_, K, T>,

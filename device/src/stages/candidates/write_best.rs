@@ -38,8 +38,8 @@ impl<W: OrderedKey> CandidateBuffer<W> {
     ///
     /// All lanes of one warp must call this function together, after a barrier that follows the last
     /// [`add`](Self::add). All lanes must pass the same arguments. `k` must be from 1 to [`MAX_WARP_K`].
-    /// `count` must be in `k..=capacity`, and at most [`MAX_CANDIDATES`]. No candidate's ordered key may
-    /// exceed `bound`.
+    /// `count` must be in `k..=capacity`, and at most [`MAX_CANDIDATES`]. At least `k` candidates must
+    /// have an ordered key of at most `bound`.
     #[inline(always)]
     pub(crate) unsafe fn write_best<K: Key<Ordered = W>>(
         self,
@@ -193,7 +193,7 @@ unsafe fn offsets_for_few<W: OrderedKey>(
 /// # Safety
 ///
 /// All 32 lanes must call this function together, with `k` ≤ `count` ≤ `32 × N`. A barrier must have followed
-/// the last write to the candidates, and no candidate's ordered key may exceed `bound`.
+/// the last write to the candidates, and at least `k` of them must have an ordered key of at most `bound`.
 #[inline(always)]
 unsafe fn offsets_by_bisection<W: OrderedKey, const N: usize>(
     candidates: SharedItems<W>,

@@ -63,7 +63,8 @@ impl<const THREADS: u32> RunningTopK<'_, THREADS> {
     ///
     /// # Safety
     ///
-    /// All threads of the block must call this together, and [`clear`](Self::clear) must have been called.
+    /// All threads of the block must call this together, with the same `is_last_batch`, and
+    /// [`clear`](Self::clear) must have been called.
     #[inline(always)]
     pub(super) unsafe fn insert<const N: usize>(&mut self, mut items: [u64; N], is_last_batch: bool) -> u32 {
         let capacity = self.memory.items.get().len();
