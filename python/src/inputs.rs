@@ -1,8 +1,8 @@
 //! The input arrays of a call other than its keys, such as lengths, masks and page tables. They are converted
 //! or copied if necessary, and kept alive until the call has been made.
 //!
-//! [`CallInputs`] imports the arrays and owns them. It returns untyped [`Buffer`]s, or a [`RowTable`] for a
-//! mask or a page table.
+//! [`CallInputs`] imports the arrays and owns them. The [jobs](crate::jobs) keep their keys there too. It
+//! returns untyped [`Buffer`]s, or a [`RowTable`] for a mask or a page table.
 
 use crate::argument::{Argument, Object};
 use crate::array::{Array, Device, Dims};
@@ -49,8 +49,9 @@ impl DtypeRule {
         engine_readable: &[KeyType::I64],
         convert_to: KeyType::I64,
     };
-    /// Positions in an array. The engine reads only three dtypes, because the code for each one is compiled
-    /// for every key type. uint64 is among them, because converting it to int64 could wrap around.
+    /// Positions in an array. Only three dtypes are read without a conversion, because the code for each one
+    /// is compiled for every key type. uint64 is among them, because converting it to int64 could wrap
+    /// around.
     pub(crate) const OFFSETS: Self =
         Self { engine_readable: &[KeyType::I64, KeyType::I32, KeyType::U64], ..Self::INTEGERS };
     /// Indices or ids, with one of the dtypes that a selection can return.
@@ -73,8 +74,8 @@ pub(crate) struct MaskedKeys<'s, 'py> {
 }
 
 impl MaskedKeys<'_, '_> {
-    /// Returns whether an option says where each row begins. A packed mask may then have any width, and that
-    /// width limits the length of the rows.
+    /// Returns whether an option says where each row begins. A packed mask may then have any width, and no
+    /// row may have more keys than the mask has bits for.
     fn has_row_starts(self) -> PyResult<bool> {
         for name in ["starts", "offsets", "begins"] {
             if let Some(options) = self.options
@@ -124,7 +125,8 @@ impl RowTable {
         self.width.saturating_mul(32).min(LIMIT as usize)
     }
 
-    /// Widens the rows to at least `min_width` elements. The table must be [unbounded](Self::unbounded).
+    /// Widens the table's rows to at least `min_width` elements. No memory is added, so the table must be a
+    /// [placeholder](Self::unbounded).
     pub(crate) fn with_min_width(self, min_width: usize) -> Self {
         let width = self.width.max(min_width);
         Self { width, pitch: self.pitch.map(|pitch| pitch.max(width)), ..self }
@@ -167,8 +169,8 @@ impl RowTable {
 }
 
 /// Converts an argument such as `k` or the row length to a [`LoweredArg`], which has the same Rust type
-/// whether it holds a scalar or an array of any integer dtype. If `per_row` is given, it has one value of at
-/// most `max` for each row. Otherwise every row gets the value `max`.
+/// whether it holds a scalar or an array of any integer dtype. If `per_row` is given, it has one value for
+/// each row, and its bounds are declared as `0..=max`. Otherwise every row gets the value `max`.
 ///
 /// # Safety
 ///
@@ -181,7 +183,7 @@ pub(crate) unsafe fn lower_with_max<'a, M: BorrowableMemory>(
     unsafe { lower_with_bounds(per_row, 0, max) }
 }
 
-/// Works like [`lower_with_max`], but the values in `per_row` must also be at least `min`.
+/// Works like [`lower_with_max`], but declares the bounds of `per_row` as `min..=max`.
 ///
 /// # Safety
 ///
@@ -257,7 +259,8 @@ impl<'f, 'py> CallInputs<'f, 'py> {
         self.arrays.push(array);
     }
 
-    /// Returns whether `output` overlaps any array that has been imported so far.
+    /// Returns whether `output` overlaps any array that `self` keeps alive so far. For an input that was
+    /// converted or copied, only the copy counts, because the engine never reads the original.
     pub(crate) fn overlaps(&self, output: Buffer) -> bool {
         self.arrays.iter().filter_map(|array| array.buffer).any(|input| input.overlaps(output))
     }
@@ -269,8 +272,8 @@ impl<'f, 'py> CallInputs<'f, 'py> {
         Ok(buffer)
     }
 
-    /// Imports an array, or converts a list to one. A broadcast array is not expanded yet, so that the caller
-    /// can reject a wrong shape before a large copy is made.
+    /// Imports an array, or converts a list to one, without keeping it alive. A broadcast array is not
+    /// expanded yet, so that the caller can reject a wrong shape before a large copy is made.
     pub(crate) fn import_array_or_list(
         &self,
         argument: &Argument<'py>,
@@ -285,7 +288,7 @@ impl<'f, 'py> CallInputs<'f, 'py> {
     }
 
     /// Returns the elements of `array` in a contiguous buffer of a dtype that the engine reads, copying them
-    /// if necessary.
+    /// if necessary. Keeps that buffer alive.
     pub(crate) fn convert_for_engine(&mut self, array: Array<'py>, dtypes: DtypeRule) -> PyResult<Buffer> {
         let is_readable = dtypes.engine_readable.contains(&array.dtype);
         self.keep_contiguous(if is_readable {
@@ -302,6 +305,8 @@ impl<'f, 'py> CallInputs<'f, 'py> {
         shape: &[usize],
         dtypes: DtypeRule,
     ) -> PyResult<Buffer> {
+        // The CPU engine can read a flat list of integers from a `Vec`, which saves creating an array. Moving
+        // the `Vec` into `int_lists` does not move its elements.
         if let (Device::Cpu, KeyType::I64, &[count]) = (self.framework.device, dtypes.convert_to, shape)
             && let Some(numbers) = extract_int_list(&argument.value, count)
         {
@@ -358,6 +363,7 @@ impl<'f, 'py> CallInputs<'f, 'py> {
                 self.framework.import(mask.name, packed, MASK_WORD_DTYPES)?
             }
         };
+        // All rows of keys share a one-dimensional mask.
         let is_shared = words.shape.len() == 1;
         let row_map = self.import_row_map(&words, is_shared, row_map, batch_shape)?;
         let width = words.shape.last().copied().unwrap_or(1);
@@ -374,7 +380,8 @@ impl<'f, 'py> CallInputs<'f, 'py> {
         })
     }
 
-    /// Imports `mask` if it is already packed and has a valid width, so that no Python code needs to run.
+    /// Imports `mask` if it is already packed and its width is clearly valid, so that no Python code needs to
+    /// run. Returns `None` for any other mask, which [`Framework::mask_words`] then packs or checks.
     fn try_import_packed_mask(
         &self,
         mask: &Argument<'py>,
@@ -415,9 +422,9 @@ impl<'f, 'py> CallInputs<'f, 'py> {
         Ok(RowTable { elements: self.keep_contiguous(table)?, width, pitch: Some(width), row_map })
     }
 
-    /// Imports the row map of `table`, if there is one, and checks the table's shape. With a row map the
-    /// table must have two dimensions. Without one, it must have a row for each row of keys, unless it
-    /// `is_shared`.
+    /// Imports the row map of `table`, if there is one, and checks the table's shape. A table that
+    /// `is_shared` is not checked. Any other table must have two dimensions if it has a row map, and
+    /// otherwise a row for each row of keys.
     fn import_row_map(
         &mut self,
         table: &Array<'py>,

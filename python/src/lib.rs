@@ -33,8 +33,8 @@
 //! * A *framework* is the Python package that owns a call's arrays: torch, NumPy or CuPy. An `adapter`
 //!   parameter is the Python object that implements `_frameworks/base.py` for that framework.
 //! * To *import* an array is to read its address, dtype and layout through DLPack.
-//! * A *batch shape* is the shape of an array without the dimension along which a call selects, so it has one
-//!   element per row.
+//! * A *batch shape* is the shape of an array without the dimension along which a call selects, so an array
+//!   of that shape has one element per row.
 //! * The *pitch* of an array is the distance in elements from one row to the next.
 //! * A *contract* is the set of guarantees that a call requires: its determinism, tie-break and output order.
 
@@ -64,8 +64,9 @@ mod validation;
 mod xla;
 
 // The module needs the GIL for two reasons. It reads a tensor's shape in place, which is safe only while no
-// other Python code runs. The GIL also ensures that no thread holds a lock such as the CPU engine's when
-// another thread forks.
+// other Python code runs. It also holds some locks, such as the CPU engine's, only while it holds the GIL. A
+// Python thread holds the GIL when it forks, so the child never inherits one of those locks in the locked
+// state.
 #[pyo3::pymodule(gil_used = true)]
 mod _native {
     #[pymodule_export]

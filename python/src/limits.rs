@@ -50,7 +50,8 @@ impl LaunchLimits {
         Ok(Self { sm_fraction: SM_FRACTION.current()?, cluster_width: CLUSTER_WIDTH.current()? as u32 })
     }
 
-    /// Restricts an engine that has no limits yet.
+    /// Returns `gpu` restricted to these limits. An engine's limits can only be tightened, so `gpu` must not
+    /// be the result of an earlier `apply`.
     pub(crate) fn apply(self, gpu: Gpu) -> Gpu {
         let max_sms = f64::from_bits(self.sm_fraction) * f64::from(gpu.sm_count());
         gpu.with_max_cooperative_multiprocessors(max_sms as u32).with_max_cluster_width(self.cluster_width)
@@ -67,7 +68,8 @@ struct LimitSetting {
     default: u64,
     /// The value from the Python setter function, or [`NOT_SET`](Self::NOT_SET).
     from_setter: AtomicU64,
-    /// The variable is read on first use, so that a bad value cannot fail an import.
+    /// The value of the environment variable, or `default` if the variable is unset or empty. It is read on
+    /// first use, so that a bad value cannot fail an import.
     from_env_var: OnceLock<Result<u64, InvalidEnvVar>>,
 }
 
@@ -100,8 +102,8 @@ impl LimitSetting {
             .ok_or_else(|| InvalidEnvVar(format!("{env_var} is '{text}': it must be {requirement}")))
     }
 
-    /// Stores the value from the Python setter function, and returns the previous one. `None` means that the
-    /// environment variable or the default applies.
+    /// Stores the value from the Python setter function, and returns the previous one. In both, `None` means
+    /// that the environment variable or the default applies.
     fn replace(&self, py: Python<'_>, value: Option<u64>) -> Option<u64> {
         let previous = self.from_setter.swap(value.unwrap_or(Self::NOT_SET), Ordering::Relaxed);
         let previous = (previous != Self::NOT_SET).then_some(previous);

@@ -1,5 +1,6 @@
 //! Builds packed masks, in which each 32-bit *word* holds the bits of 32 keys. A framework's own functions
-//! would take many times as long. `_functions/masks.py` has already checked the arguments.
+//! would take many times as long. The Python callers, mostly in `_functions/masks.py`, have already checked
+//! the arguments.
 
 use crate::argument::Object;
 use crate::array::{Array, Device};
@@ -19,7 +20,7 @@ use pyo3::prelude::*;
 use pyo3::types::{PyByteArray, PyInt, PyList, PySequence};
 use std::ptr;
 
-/// Packs booleans on the CPU into a mask. `bytes` is a uint8 view of the booleans.
+/// Packs booleans that are on the CPU into a mask. `bytes` is a uint8 view of the booleans.
 #[pyfunction]
 pub(crate) fn pack_mask<'py>(adapter: &Object<'py>, bytes: &Object<'py>) -> PyResult<Object<'py>> {
     build_mask_on_cpu(adapter, ("allowed", bytes), None, |bytes, length, words| {
@@ -30,12 +31,14 @@ pub(crate) fn pack_mask<'py>(adapter: &Object<'py>, bytes: &Object<'py>) -> PyRe
     })
 }
 
-/// Packs rows of `length` one-byte booleans into `words`. Each row starts a new word, and key `i` of a row is
-/// bit `i % 32` of its word `i / 32`.
+/// Packs rows of `length` one-byte booleans into `words`. `length` must not be 0. Each row starts a new word,
+/// and key `i` of a row is bit `i % 32` of its word `i / 32`.
 pub(crate) fn pack_on_cpu(bytes: &[u8], length: usize, words: &mut [u32]) {
     dispatch!(Level::new(), simd => pack_rows(simd, bytes, length, words));
 }
 
+/// Implements [`pack_on_cpu`]. It is always inlined, so that it is compiled with the SIMD features that
+/// `dispatch!` enables.
 #[inline(always)]
 fn pack_rows<S: Simd>(simd: S, bytes: &[u8], length: usize, words: &mut [u32]) {
     for (row, words) in bytes.chunks(length).zip(words.chunks_mut(length.div_ceil(32))) {
@@ -50,7 +53,8 @@ fn pack_rows<S: Simd>(simd: S, bytes: &[u8], length: usize, words: &mut [u32]) {
     }
 }
 
-/// Packs booleans on a GPU into a mask, in one launch. `bytes` is a uint8 view of the booleans.
+/// Packs booleans that are on a GPU into a mask. `bytes` is a uint8 view of the booleans. This takes one
+/// launch, after a copy if the kernel cannot read the view in place.
 ///
 /// Returns `None` if the kernel cannot run: if the library does not support the GPU, driver or stream, or if
 /// the stream is being captured and the kernel is not loaded yet.
@@ -66,6 +70,7 @@ pub(crate) fn pack_mask_on_gpu<'py>(
             Ok(Engine::Cpu(_)) => panic!("allowed is not on a GPU"),
             // The caller falls back to the framework's functions. A selection will report the error later.
             Err(error) if error.is_instance_of::<PyException>(framework.py()) => return Ok(None),
+            // An error that is not an `Exception`, such as a `KeyboardInterrupt`, must not be swallowed.
             Err(interruption) => return Err(interruption),
         };
         if boolean_rows(&array).is_none() {
@@ -101,8 +106,9 @@ pub(crate) fn pack_mask_on_gpu<'py>(
 }
 
 /// Returns the memory and layout of `array`, or `None` if the kernel cannot read it in place. The kernel
-/// takes two batch dimensions, so this looks for a split of the array's batch dimensions into two evenly
-/// spaced parts. A contiguous array always has one, even after any one dimension has been moved to the end.
+/// takes two batch dimensions, so this looks for a split of the array's batch dimensions into an outer and an
+/// inner range, each of which can be flattened into one dimension. A contiguous array always has such a
+/// split, even after any one dimension has been moved to the end.
 fn boolean_rows(array: &Array<'_>) -> Option<(Buffer, BooleanRows)> {
     let (buffer, last) = (array.buffer?, array.shape.len() - 1);
     (0..=last).rev().find_map(|split| {
@@ -149,7 +155,8 @@ pub(crate) fn token_mask<'py>(
 }
 
 /// Flattens nested lists of int32 words into a `bytearray`. `shape` must have at least one dimension. Returns
-/// `None` if the lists have a different shape, or contain anything else.
+/// `None` if the lists have a different shape, or contain anything but Python `int`s that fit in int32. It
+/// may also return `None` if `shape` contains a 0.
 #[pyfunction]
 pub(crate) fn bytes_of_words<'py>(
     words: &Object<'py>,
@@ -175,8 +182,8 @@ fn copy_words(words: &Object<'_>, shape: &[usize], out: &mut [[u8; 4]]) -> Optio
             .try_for_each(|i| copy_words(&parts.get_item(i).ok()?, inner_shape, out_chunks.next()?));
     }
     let row = words.cast::<PyList>().ok().filter(|row| row.len() == count)?;
-    // Nearly all words of a row are the same Python object, so convert a word only if its object differs from
-    // the previous one.
+    // Nearly all words of a typical row are 0 or −1, and CPython has a single object for each of those
+    // values. So convert a word only if its object differs from the previous one.
     let mut previous_object = ptr::null_mut();
     let mut word_bytes = [0; 4];
     for (i, out_word) in out.iter_mut().enumerate() {

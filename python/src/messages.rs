@@ -9,6 +9,7 @@ pub(crate) struct RowLabels<'a> {
     /// The batch shape, which is the shape of an argument with one entry per row.
     pub(crate) shape: &'a [usize],
     /// Whether each row's length is exactly its entry in `lengths`, so that a message can name that entry.
+    /// That is not the case with `ends`, or with a `next_n` above 1.
     pub(crate) are_lengths_given: bool,
 }
 
@@ -79,6 +80,8 @@ pub(crate) fn error_message(error: &Error, rows: RowLabels<'_>) -> String {
         Error::OutOfBounds { argument, segment, lo, hi, value } => {
             let explanation = match argument {
                 ArgumentName::SegmentSize if segment.is_some() => ", which x and any max_length allow",
+                // The lower bound of `ks` is 1 only if `max_k` is less than the vocabulary size. See
+                // `jobs::min_allowed_k`.
                 ArgumentName::K if segment.is_some() && lo == 1 => {
                     ", which max_k allows. To turn top-k off for a row, leave max_k out"
                 }
@@ -100,7 +103,8 @@ pub(crate) fn error_message(error: &Error, rows: RowLabels<'_>) -> String {
         Error::BadParameter { argument, segment, required, ref value } => {
             format!("{} is {value}: it must {required}", rows.argument_label(argument, segment))
         }
-        // The output can be too short only if the caller has passed a small `size` to `topk_packed`.
+        // The output for the values can be too short only if the caller has passed a small `size` to
+        // `topk_packed`.
         Error::BufferTooShort { buffer: BufferName::KeysOut, required, given } => {
             format!("size is {given}: it must be at least {required}, the number of items")
         }

@@ -29,8 +29,9 @@ pub(crate) const fn provided_array<'t, 'py>(target: &'t Option<OutputTarget<'py>
 /// Returns the row pitch of `targets`, if all of them are slices of wider arrays and have the same pitch. The
 /// engine can then write them in place. Targets that are `None` are ignored.
 ///
-/// The engine borrows the gaps between the rows too. This function therefore returns `None` if a target's
-/// memory, including its gaps, overlaps another target, one of `other_outputs`, an input or the keys.
+/// The engine's mutable borrow of a target includes the gaps between its rows. This function therefore
+/// returns `None` if a target's memory, including its gaps, overlaps another target, one of `other_outputs`,
+/// an input or the keys.
 #[inline]
 pub(crate) fn common_pitch<'py>(
     targets: &[&Option<OutputTarget<'py>>],
@@ -82,10 +83,11 @@ pub(crate) struct PreparedOutput<'py> {
 
 impl<'py> PreparedOutput<'py> {
     /// Allocates the result if `target` is new, and a temporary array if the engine cannot write the result
-    /// directly. That includes a provided array that overlaps `inputs` or `keys`.
+    /// directly. `dtype` is the dtype that the engine writes. A provided array needs a temporary array if,
+    /// for example, it has another dtype or overlaps `inputs` or `keys`.
     ///
-    /// If `prefill` is given, the engine's buffer is filled with it, for the elements that the engine does
-    /// not write.
+    /// If `prefill` is given, the engine's buffer is filled with it in advance, which defines the elements
+    /// that the engine does not write.
     #[inline]
     pub(crate) fn prepare(
         inputs: &CallInputs<'_, 'py>,

@@ -10,10 +10,11 @@ use pyo3::intern;
 use pyo3::prelude::*;
 use std::path::PathBuf;
 
-/// Looks up the storages of torch tensors. Every call does this, so it avoids running Python code.
+/// Looks up the storages of torch tensors. This happens in every call on tensors, so the lookup avoids
+/// running Python code.
 #[pyclass(frozen, module = "cluster_topk._native")]
 pub(crate) struct Storages {
-    /// torch's C interface. `None` before torch 2.10.
+    /// torch's C interface. `None` if it could not be loaded, as with versions before torch 2.10.
     torch: Option<&'static TorchApi>,
     /// `Tensor` and `Parameter`, the classes that are known not to override any method.
     plain_classes: [Py<PyAny>; 2],

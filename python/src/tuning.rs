@@ -35,7 +35,8 @@ thread_local! {
     static TUNER: RefCell<Option<Py<PyAny>>> = const { RefCell::new(None) };
 }
 
-/// Locks [`ACTIVE_TABLE`]. It requires the GIL, so that no thread holds the lock when another thread forks.
+/// Locks [`ACTIVE_TABLE`]. The unused parameter proves that the caller holds the GIL, so that no thread holds
+/// the lock when another thread forks.
 fn lock_active_table(_: Python<'_>) -> MutexGuard<'static, Option<ActiveTable>> {
     ACTIVE_TABLE.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -50,7 +51,7 @@ pub(crate) fn current_table() -> Arc<Table> {
 }
 
 /// Returns the active table. The first call loads the table that `CLUSTER_TOPK_TUNING` names, if any. That is
-/// deferred until a GPU is used, so that an invalid table cannot make the import fail.
+/// deferred until a GPU is used, so that an invalid table cannot make `import cluster_topk` fail.
 pub(crate) fn get_or_load_table(py: Python<'_>) -> PyResult<Arc<Table>> {
     let mut active = lock_active_table(py);
     if let Some(active) = &*active {
@@ -84,8 +85,10 @@ fn table_error_to_py_err(prefix: &str, error: &TableError) -> PyErr {
     }
 }
 
-/// Adds the winner of `report`, if given, to the table file at `path`, which is created if necessary. All
-/// engines then use that file's table, including any entries that other processes have added.
+/// Makes the table in the file `path` the active table, including any entries that other processes have
+/// added. The file is created if necessary, and the winner of `report`, if given, is added to it first.
+///
+/// All GPU engines then use the table, except for [XLA's](crate::xla).
 #[pyfunction]
 pub(crate) fn follow_table(py: Python<'_>, path: PathBuf, report: Option<&Report>) -> PyResult<()> {
     catch_panic(|| {
@@ -142,7 +145,8 @@ impl<'py> Tuner<'py> {
         TUNER.with_borrow(|tuner| Some(Self(tuner.as_ref()?.bind(py).clone())))
     }
 
-    /// Asks the tuner how to tune a call with this `status`. Returns `None` if the call should not be tuned.
+    /// Asks the tuner, through its method `terms`, how to tune a call with this `status`. Returns `None` if
+    /// the call should not be tuned.
     pub(crate) fn settings_for(&self, status: &Status) -> PyResult<Option<TuningSettings>> {
         let settings = self.0.call_method1("terms", (status.clone(),))?;
         let settings = settings.extract::<Option<(f64, Option<Vec<String>>)>>()?;
@@ -152,7 +156,8 @@ impl<'py> Tuner<'py> {
         }))
     }
 
-    /// Passes a report to the tuner, unless it lists no variant, as for a call that selects nothing.
+    /// Passes a report to the tuner's method `keep`, unless the report lists no variant, as for a call that
+    /// selects nothing.
     pub(crate) fn record_report(&self, status: Status, report: tuning::Report) -> PyResult<()> {
         if !report.trials().is_empty() {
             self.0.call_method1("keep", (status, Report(report)))?;
@@ -168,6 +173,7 @@ impl<'py> Tuner<'py> {
 pub(crate) struct Status {
     class_name: String,
     options: Vec<String>,
+    /// The call's path through the serving kernel, not the path of a file.
     path: String,
     verdict: String,
     is_followed: bool,
@@ -193,7 +199,8 @@ impl Report {
         self.0.to_string()
     }
 
-    /// Combines the reports for two inputs of the same call. See [`tuning::Report::and`].
+    /// Combines the reports from tuning one class of calls on two different inputs. Returns `None` if they
+    /// cannot be combined. See [`tuning::Report::and`].
     fn combined(&self, other: &Self) -> Option<Self> {
         self.0.and(&other.0).map(Self)
     }
@@ -212,7 +219,8 @@ impl Report {
         self.0.contenders().map(|trial| trial.name.clone()).collect()
     }
 
-    /// Returns the measured time of `variant`, or `None` if it was not timed.
+    /// Returns the measured time of the variant with this name, or `None` if it was not timed or no name is
+    /// given.
     fn microseconds(&self, variant: Option<&str>) -> Option<f64> {
         self.0.trials().iter().find(|trial| Some(&*trial.name) == variant)?.microseconds()
     }
@@ -221,8 +229,8 @@ impl Report {
         self.0.trials().iter().any(|trial| trial.outcome == Outcome::Wrong)
     }
 
-    /// Returns whether some variant cannot win because it could not be timed at one end of the range of sizes
-    /// that the table's entry would cover.
+    /// Returns whether some variant cannot win because it could not be timed at the smallest or the largest
+    /// size that the table's entry would cover.
     fn has_untimed_end(&self) -> bool {
         self.0.has_untimed_corner()
     }

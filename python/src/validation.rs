@@ -1,5 +1,6 @@
 //! Checks the values in a call's list arguments before they are copied to a GPU, where a kernel could only
 //! clamp invalid values. `_functions/numbers.py` collects the arguments, and the library makes the checks.
+//! Calls with a `DTensor` on the CPU are checked here too.
 //!
 //! An argument with the wrong type or shape is skipped here. It is rejected later, when it is imported.
 
@@ -31,6 +32,7 @@ pub(crate) fn call_in_default_float_mode<'py>(function: &Object<'py>) -> PyResul
 
 /// Raises the error that the CPU engine would raise for these `arguments` and keys of this `shape`. The
 /// arguments describe a selection if they include `k`, and otherwise a call on logits, such as `sample`.
+/// `index_dtype` names the dtype of a selection's indices, and is ignored for logits.
 #[pyfunction]
 pub(crate) fn check_numbers(
     shape: Vec<usize>,
@@ -71,6 +73,7 @@ fn check_sampling_filters(
         let description = arguments.get(name).filter(|(shape, _)| shape == batch_shape);
         let doubles: Vec<f64> =
             description.and_then(|(_, numbers)| numbers.as_ref()?.extract().ok()).unwrap_or_default();
+        // Round to float32, as the engine will see the values, without flushing subnormal numbers.
         in_default_float_mode(|| doubles.iter().map(|&double| double as f32).collect())
     });
     check_filters(floats.each_ref().map(Vec::as_slice))
@@ -102,6 +105,7 @@ fn check_ks(
 /// Checks that the token `ids` are in range after `id_offset` has been added.
 fn check_ids(arguments: &ArgumentDescriptions<Object<'_>>) -> PyResult<()> {
     let integers = |name| arguments.get(name)?.1.as_ref()?.extract::<Vec<i64>>().ok();
+    // Skip the check unless both are known on the host, and the offset is one non-negative integer.
     let (Some(ids), Some(&[offset @ (0..)])) = (integers("ids"), integers("id_offset").as_deref()) else {
         return Ok(());
     };
@@ -147,8 +151,8 @@ impl IntegerArguments {
     fn rows_and_shape(&self, mut shape: Vec<usize>, dim: usize) -> Option<(RowsToCheck<'_>, Vec<usize>)> {
         let length = if shape.is_empty() { 1 } else { shape.remove(dim) };
         let elements = |name| self.0.get(name).map(|(shape, _)| element_count(shape));
-        // `shape` is now the batch shape. Ragged rows need one-dimensional keys, so for them it must be
-        // empty, and gets the number of rows as its only dimension.
+        // `shape` is now the batch shape. Ragged rows need one-dimensional keys, so for them the function
+        // returns `None` unless `shape` is empty, and then pushes the number of rows onto it.
         let layout = if let Some(count) = elements("offsets") {
             shape.is_empty().then(|| shape.push(count.saturating_sub(1)))?;
             LayoutToCheck::Ragged { offsets: self.integers("offsets", count)? }
@@ -194,13 +198,15 @@ impl IntegerArguments {
         let (dim, k) = checked_dim_and_k(&shape, dim, k, LargeKPolicy::Pad).ok()?;
         let (rows, shape) = self.rows_and_shape(shape, dim)?;
         // Check the mask's width only if the mask is packed and the rows have starts or are ragged. For other
-        // calls, the import checks the mask's shape, and the maximum width makes the check here pass. "mask
-        // has words" is not a real argument: `_functions/numbers.py` sets it to 1 for a packed mask.
+        // calls, the import checks the mask's shape, so the mask is given the maximum width here, which
+        // passes the library's check. "mask has words" is not a real argument: `_functions/numbers.py` sets
+        // it to 1 for a packed mask.
         let has_row_starts =
             !matches!(rows.layout, LayoutToCheck::FullRows | LayoutToCheck::Padded { starts: None, .. });
         let checks_mask_width = has_row_starts && self.scalar("mask has words") == Some(1);
         let mask = self.table("mask", "mask_rows", rows.count);
         let pages = self.table("page_table", "page_rows", rows.count).zip(self.scalar_usize("page_size"));
+        // A page table with the wrong number of rows is rejected later, when it is imported.
         let pages = pages.filter(|(table, _)| table.row_map.is_some() || table.row_count == rows.count);
         let offset_count = if self.scalar("index_offsets").is_some() { 1 } else { rows.count };
         let selection = SelectionToCheck {

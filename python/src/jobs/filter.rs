@@ -45,7 +45,7 @@ pub(crate) fn filter_logits<'py>(
                 run_job!(&batch_shape, &framework, M => unsafe { call.to_job::<K, M>() })
             })
         };
-        // If `out` is the memory of the logits, filter them in place.
+        // If `out` is the memory of the logits, and overlaps no other input, filter the logits in place.
         if let Some(out) = &out
             && let Some((buffer, pitch)) =
                 aliased_rows(&logits, out).filter(|&(buffer, _)| !inputs.overlaps(buffer))
@@ -72,6 +72,7 @@ pub(crate) fn filter_logits<'py>(
 /// The buffers and options of one `filter_logits` call.
 struct FilterCall<'f> {
     source: KeySource,
+    /// The mask is stored here and not in `source`, because an in-place call has no [`MaskedRows`].
     mask: Option<RowTable>,
     filters: &'f SamplingFilters,
     keeps_ties: bool,

@@ -144,7 +144,8 @@ impl MergeCall {
 /// those two arrays. For the first chunk, it allocates them.
 ///
 /// This function also updates the accumulator's `_columns_so_far` and `_has_ids`. No Python code runs between
-/// the merge and that update, so a `KeyboardInterrupt` cannot leave them inconsistent.
+/// the merge and that update, so a `KeyboardInterrupt` cannot leave a chunk merged but not counted. The
+/// Python caller stores the returned arrays in `accumulator.best`.
 #[pyfunction]
 pub(crate) fn accumulate<'py>(
     adapter: &Object<'py>,
@@ -221,16 +222,18 @@ pub(crate) fn accumulate<'py>(
 struct AccumulateCall {
     settings: MergeSettings,
     chunk: MaskedRows,
-    /// The ids of the chunk's columns, and their row pitch.
+    /// The ids of the chunk's columns, and their row pitch, which is 0 if all rows share them.
     ids: Option<(Buffer, usize)>,
-    /// The number of columns in all earlier chunks. `None` if this is the first chunk.
+    /// The number of columns in all earlier chunks, which is the id of the chunk's first column unless `ids`
+    /// is given. `None` if this is the first chunk.
     next_id: Option<u64>,
     /// Whether the earlier chunks had explicit ids. `None` if no earlier chunk had any columns.
     had_ids: Option<bool>,
 }
 
 impl AccumulateCall {
-    /// Builds the library's accumulator on the output buffers.
+    /// Builds the library's accumulator on the output buffers. After the first chunk, it resumes from the
+    /// items that those buffers already hold.
     ///
     /// # Safety
     ///

@@ -2,18 +2,19 @@
 //! routing, merging, and sparse and packed rows. The Python functions in `_functions` document their
 //! arguments.
 //!
-//! Each function imports its arrays into a `…Call` struct of untyped buffers. The struct's `to_job` method
-//! borrows those buffers as the library's job, which `run_job!` runs on the CPU or on a GPU.
+//! Each job's function imports its arrays into a `…Call` struct of untyped buffers. The struct's `to_job`
+//! method borrows those buffers as the library's job, which `run_job!` runs on the CPU or on a GPU.
 
 /// Runs the job `$call` on the engine of `$framework`, with the GIL released. Evaluates to a `Result` with
-/// the library's error. Within `$call`, the type `$M` is the engine's kind of memory. A failure before the
-/// job starts, such as in allocating the workspace, returns a `PyErr` from the enclosing function instead.
+/// the library's error. Within `$call`, the type `$M` is `HostMemory` or `DeviceMemory`, depending on the
+/// engine. A failure before the job starts, such as in allocating the workspace, returns a `PyErr` from the
+/// enclosing function instead.
 ///
 /// The optional parts are:
 ///
 /// * `[state = initial]` declares a mutable variable that `$call` may borrow.
 /// * `with_workspace` allocates a workspace for the job on a GPU.
-/// * `under contract` runs the job under that contract.
+/// * `with_workspace under contract` also requires the engine to meet the [`Contract`] `contract`.
 ///
 /// `$call` and `initial` may be evaluated more than once, but each value is dropped before the next one is
 /// created.
@@ -56,6 +57,8 @@ macro_rules! try_run_job {
             }
         }
     }};
+    // The remaining rules are internal. With `with_workspace`, they allocate the workspace and attach it to
+    // the job. Without it, they do nothing.
     (@workspace $framework:expr, $bytes:expr, $allocation:ident, $buffer:ident) => {};
     (@workspace $framework:expr, $bytes:expr, $allocation:ident, $buffer:ident, with_workspace) => {
         let bytes = $bytes.map_err(crate::error::to_py_err)?;
@@ -71,7 +74,7 @@ macro_rules! try_run_job {
 }
 
 /// Works like `try_run_job!`, but converts the error to a Python exception. The message uses `$batch_shape`
-/// to name a row.
+/// to name a row. With `&[]`, it gives a row's flat number instead.
 macro_rules! run_job {
     ($batch_shape:expr, $($call:tt)*) => {
         try_run_job!($($call)*)
@@ -118,8 +121,9 @@ fn split_last_dim(array: &Array<'_>) -> PyResult<(Dims, usize)> {
     Ok((batch_shape.into(), length))
 }
 
-/// Imports the `ids` of the columns as int64. They are either one row that all rows share, or one row for
-/// each row of keys. Returns their buffer and their row pitch, which is 0 if they are shared.
+/// Imports the argument `ids` as int64. It labels each of the `length` columns of the keys, and is either one
+/// row that all rows share, or one row for each row of keys. Returns their buffer and their row pitch, which
+/// is 0 if they are shared.
 fn import_ids<'py>(
     inputs: &mut CallInputs<'_, 'py>,
     argument: &Argument<'py>,
@@ -132,6 +136,7 @@ fn import_ids<'py>(
     let is_broadcast = ids.merged_stride(0..ids.shape.len() - 1) == Some(0);
     let ids = if is_broadcast { inputs.framework.first_row(&ids)? } else { ids };
     let is_shared = ids.shape.len() < 2;
+    // A plain conversion would not turn the uint32 padding id into −1.
     let ids = if ids.dtype == KeyType::U32 { inputs.framework.to_signed_ids(&ids)? } else { ids };
     Ok((inputs.convert_for_engine(ids, DtypeRule::INT64)?, if is_shared { 0 } else { length }))
 }
@@ -172,12 +177,13 @@ fn aliased_rows(keys: &Array<'_>, out: &Array<'_>) -> Option<(Buffer, usize)> {
 #[derive(Clone, Copy)]
 enum KeySource {
     OutOfPlace(MaskedRows),
-    /// The keys are in the output buffer, which has this `[row_count, row_length]`.
+    /// The keys are in the output buffer, and the job overwrites them. The field is `[row_count,
+    /// row_length]`.
     InPlace([usize; 2]),
 }
 
-/// Rows of keys of equal length, with an optional mask. Key `j` of row `i` is element
-/// `i × pitch + (starts[i] + j) × stride` of the buffer.
+/// Rows of keys of equal length, with an optional mask. Key `j` of row `i` is element `i × pitch + (starts[i]
+/// + j) × stride` of the buffer, where `starts[i]` is 0 if there are no starts.
 #[derive(Clone, Copy)]
 struct MaskedRows {
     buffer: Buffer,

@@ -18,9 +18,9 @@ use pyo3::IntoPyObjectExt;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
-/// Implements `cluster_topk.topk_packed`. Returns the values, the indices, and the offset of each row's items
-/// in them. The values and indices have `size` elements if that is given, and otherwise enough for the
-/// largest possible number of items.
+/// Implements `cluster_topk.topk_packed`. Returns the values, the indices, and the offsets: row `i` has the
+/// items from `offsets[i]` up to `offsets[i + 1]`. The values and indices have `size` elements if that is
+/// given, and otherwise enough for the largest possible number of items.
 #[pyfunction]
 pub(crate) fn topk_packed<'py>(
     adapter: &Object<'py>,
@@ -47,11 +47,11 @@ pub(crate) fn topk_packed<'py>(
         let masked_keys = MaskedKeys { shape: &x.shape, dim: 0, options: Some(&arguments.0) };
         let mask = arguments
             .optional("mask", |mask| inputs.import_mask((mask, None), &[ragged.row_count()], masked_keys))?;
-        // A kernel cannot reject a row that is longer than its mask, as the CPU engine does, so limit the
-        // length.
+        // The CPU engine rejects a row that is longer than its mask. A kernel cannot, so on a GPU such a row
+        // is truncated.
         let mask_length = mask.filter(|_| framework.device != Device::Cpu).map(RowTable::max_masked_keys);
         let ragged = mask_length.map_or(ragged, |limit| ragged.clamp_length(limit));
-        // Import the one-dimensional `x` as a single row, which `ragged` divides.
+        // Import the one-dimensional `x` as a single row. `ragged` splits it into the call's rows.
         let keys = MaskedRows::import(inputs, x, None)?;
         let size = arguments.optional("size", |size| size.to_usize())?;
         let capacity = size.unwrap_or(keys.length.min(k.saturating_mul(ragged.row_count())));

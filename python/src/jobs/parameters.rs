@@ -11,12 +11,14 @@ use pyo3::prelude::*;
 /// The temperature, and the filters that determine which tokens survive.
 pub(super) struct SamplingFilters {
     /// The last dimension of the arrays in which `sample` returns the *survivors*, the tokens that pass all
-    /// filters. It is `k` even if that exceeds the vocabulary size, so that the shape depends only on `k`.
-    /// Without top-k it is the vocabulary size.
+    /// filters. It is the call's `k` or `max_k`, even if that exceeds the vocabulary size, so that the shape
+    /// does not depend on the vocabulary. If neither is given, or the value is not between 1 and [`LIMIT`],
+    /// it is the vocabulary size.
     pub(super) survivor_columns: usize,
-    /// The maximum number of tokens that pass top-k in any row.
-    pub(super) max_candidates: usize,
-    /// The smallest value that `ks` may contain.
+    /// The maximum number of tokens that pass top-k in any row: the call's `k` or `max_k` if that is between
+    /// 1 and the vocabulary size, and otherwise the vocabulary size.
+    pub(super) effective_k: usize,
+    /// The lower bound that is declared for `ks`. See [`min_allowed_k`].
     min_k: usize,
     ks: Option<Buffer>,
     /// Temperature, min-p and top-p.
@@ -33,8 +35,11 @@ pub(super) fn parse_among(argument: Argument<'_>) -> PyResult<Among> {
     Ok(argument.parse_choice(&choices, |(name, _)| name)?.1)
 }
 
-/// Returns the smallest value that `ks` may contain, for a vocabulary of `length` tokens. A `k` of 0 turns
-/// top-k off for a row, which is allowed only if `max_k` covers the whole vocabulary.
+/// Returns the lower bound to declare for `ks`, for a vocabulary of `length` tokens.
+///
+/// It is 1 if `max_k` is less than `length`, which promises the library that every row uses top-k. Otherwise
+/// it is 0. The library then accepts any `k`, and turns top-k off for a row whose `k` is not between 1 and
+/// `length`.
 pub(crate) const fn min_allowed_k(max_k: usize, length: usize) -> usize {
     (max_k < length) as usize
 }
@@ -51,7 +56,7 @@ impl SamplingFilters {
         // 0, which turns top-k off.
         let k = arguments.optional("k", |k| k.to_integer())?;
         let k = k.or(arguments.optional("max_k", |k| k.to_integer())?).unwrap_or(0);
-        let max_candidates = SamplingRule::effective_top_k(k as i64, length as u32) as usize;
+        let effective_k = SamplingRule::effective_top_k(k as i64, length as u32) as usize;
         let survivor_columns = if (1..=LIMIT.into()).contains(&k) { k as usize } else { length };
         let mut import_float = |name| {
             ParameterValue::from_argument(
@@ -68,8 +73,8 @@ impl SamplingFilters {
         let top_p_among = parse_among(arguments.get("top_p_among")?)?;
         Ok(Self {
             survivor_columns,
-            max_candidates,
-            min_k: min_allowed_k(max_candidates, length),
+            effective_k,
+            min_k: min_allowed_k(effective_k, length),
             ks,
             float_parameters,
             top_p_among,
@@ -86,7 +91,7 @@ impl SamplingFilters {
         &self,
     ) -> (LoweredArg<'a, M>, [Parameter<'a, f32, M>; 3]) {
         // SAFETY: the caller guarantees that `ks` stays readable in `M`.
-        let k = unsafe { lower_with_bounds(self.ks, self.min_k, self.max_candidates) };
+        let k = unsafe { lower_with_bounds(self.ks, self.min_k, self.effective_k) };
         // SAFETY: the caller guarantees that the arrays stay readable in `M`, and they were imported as
         // float32.
         (k, self.float_parameters.map(|value| unsafe { value.to_parameter::<M>() }))

@@ -143,6 +143,7 @@ fn prepare_outputs<'py>(
         )?));
     }
     // The engine writes experts as int32 or uint32. For an int64 output it writes a temporary int32 array.
+    // `dtype` is `None` in that case and for new outputs, and the outputs then get no pitch.
     let dtype = provided_array(&experts).map(|array| array.dtype).filter(|&dtype| dtype != KeyType::I64);
     let layout = OutputLayout {
         shape,
@@ -165,7 +166,9 @@ struct RoutingCall {
     activation: Activation,
     group_score: GroupScore,
     selects_by_logits: bool,
+    /// If given, each token's weights are scaled to have this sum.
     weight_sum: Option<f32>,
+    /// If given, every weight is multiplied by this factor. It excludes `weight_sum`.
     weight_factor: Option<f32>,
     logits: Buffer,
     bias: Option<Buffer>,

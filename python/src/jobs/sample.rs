@@ -55,7 +55,7 @@ pub(crate) fn sample<'py>(
         };
         let log_probabilities =
             among.map(|among| add_result(&batch_shape, KeyType::F32).map(|out| (among, out))).transpose()?;
-        let survivors = match with_survivors.then(|| append_dim(&batch_shape, filters.max_candidates)) {
+        let survivors = match with_survivors.then(|| append_dim(&batch_shape, filters.effective_k)) {
             Some(shape) => Some([add_result(&shape, KeyType::I32)?, add_result(&shape, KeyType::F32)?]),
             None => None,
         };
@@ -75,11 +75,11 @@ pub(crate) fn sample<'py>(
             run_job!(&batch_shape, &framework, M => unsafe { call.to_job::<K, M>() }, with_workspace)
         })?;
         let mut results = Vec::from_iter(results.into_iter().map(|result| result.array.object));
-        // The engine writes at most one column per token of the vocabulary. If `k` is larger, pad to `k`
-        // columns.
-        let SamplingFilters { survivor_columns, max_candidates, .. } = call.filters;
+        // The engine writes the survivors and their probabilities with at most one column per token of the
+        // vocabulary. If `k` is larger, pad both to `k` columns.
+        let SamplingFilters { survivor_columns, effective_k, .. } = call.filters;
         if with_survivors
-            && max_candidates < survivor_columns
+            && effective_k < survivor_columns
             && let [.., survivors, probabilities] = &mut results[..]
         {
             *survivors = framework.pad_rows(survivors, survivor_columns, -1)?;
@@ -92,7 +92,7 @@ pub(crate) fn sample<'py>(
 /// The buffers and options of one `sample` call.
 struct SampleCall {
     rows: MaskedRows,
-    /// The token ids, and their row pitch.
+    /// The token id of each column, and the row pitch of the ids, which is 0 if all rows share them.
     ids: Option<(Buffer, usize)>,
     id_offset: usize,
     filters: SamplingFilters,

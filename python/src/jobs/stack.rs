@@ -12,8 +12,8 @@ use cluster_topk::memory::{HostMemory, Input, Output};
 use pyo3::prelude::*;
 use pyo3::types::PyList;
 
-/// Stacks `parts` along a new first dimension. Even with its checks, this takes far less time than the
-/// overhead of the framework's own functions.
+/// Stacks `parts`, which must not be empty, along a new first dimension. For small parts, checking and
+/// copying them here takes far less time than calling the framework's own functions.
 ///
 /// Returns `None` unless all parts are contiguous CPU arrays with the same dtype and the same shape, of at
 /// least one dimension. `_functions/parts.py` then joins the parts itself, or reports what is wrong.
@@ -36,8 +36,8 @@ pub(crate) fn stack_alike<'py>(
         // SAFETY: `stack` is a new array on the CPU, and any element can be written as bytes.
         let mut unwritten =
             unsafe { HostMemory::borrow_output::<u8>(as_byte_buffer(stack.buffer)) }.into_view_mut();
-        // Import one part at a time, because keeping the descriptions of very many parts could exhaust the
-        // memory.
+        // Import one part at a time, because holding an imported `Array` for each of very many parts could
+        // exhaust the memory.
         for i in 0..count {
             let Ok(part) = framework.import("a part", parts.get_item(i)?, &[first.dtype]) else {
                 return Ok(None);

@@ -1,8 +1,9 @@
 //! Boolean masks that a GPU reads in place, which saves the launch that would pack them into bits.
 //!
-//! Only the column kernel reads booleans. It handles a small `k`, along a strided dimension or in short rows,
-//! but only the library knows exactly which calls use it. A call that might use it therefore keeps its mask
-//! unpacked at first, and packs the mask if the library then rejects the call.
+//! The only selection kernel that reads booleans is the *column kernel*, which handles a small `k` along a
+//! strided dimension or in short rows. Only the library knows exactly which calls use that kernel. A call
+//! that might use it therefore keeps its mask unpacked at first, and packs the mask if the library then
+//! rejects the call.
 
 use crate::argument::Argument;
 use crate::array::{Array, Device, Dims, merged_stride};
@@ -22,8 +23,9 @@ pub(super) struct UnpackedMask {
 }
 
 impl UnpackedMask {
-    /// Imports `mask` for a selection of `k` items along `dim` of `x`. Returns `None` if the mask does not consist
-    /// of booleans with a suitable layout, or if the call clearly does not use the column kernel.
+    /// Imports `mask` for a selection of `k` items along `dim` of `x`. Returns `None` if the mask does not
+    /// consist of booleans that have a [`broadcast_layout`], or if the call's device, `k` or row length rules
+    /// out the column kernel.
     pub(super) fn try_import<'py>(
         inputs: &mut CallInputs<'_, 'py>,
         mask: &Argument<'py>,
@@ -45,8 +47,8 @@ impl UnpackedMask {
 }
 
 /// Returns the layout of the rows along `dim` when `mask` is broadcast to `shape`. The layout has only two
-/// batch dimensions, so this returns `None` unless those of `shape` can be split into two evenly spaced
-/// parts.
+/// batch dimensions, so this returns `None` unless the batch dimensions of `shape` can be split into an outer
+/// and an inner range, each of which can be flattened into one dimension of the mask.
 fn broadcast_layout(mask: &Array<'_>, shape: &[usize], dim: usize) -> Option<BooleanRows> {
     // A one-dimensional mask runs along `dim`. Any other mask is aligned with the last dimensions of `shape`,
     // as in NumPy's broadcasting.

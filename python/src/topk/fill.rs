@@ -14,12 +14,12 @@ use pyo3::prelude::*;
 pub(super) struct OutputFills<'py> {
     /// The padding value and the padding index. `None` if the call cannot need padding.
     value_and_index: Option<[FillElement<'py>; 2]>,
-    /// Whether the item outputs must be filled in advance. That is the case with per-row `ks` on a GPU, which
-    /// pads each row only up to its own `k`.
+    /// Whether the item outputs (the values, indices and raw indices) must be filled in advance. That is the
+    /// case with per-row `ks` on a GPU, which pads each row only up to its own `k`.
     needs_item_prefill: bool,
-    /// The Python integer 0 if a row may have no k-th key, and otherwise `None`. The engine writes neither
-    /// the k-th value nor the counts of better and tied keys for such a row, so those outputs are filled in
-    /// advance.
+    /// The Python integer 0, if a row may have no k-th key and the call returns the k-th values or the counts
+    /// of better or tied keys. The engine writes none of those outputs for such a row, so they are filled in
+    /// advance: the counts with this 0, and the k-th values with the padding value.
     zero_count: Option<Object<'py>>,
 }
 
@@ -35,8 +35,8 @@ impl<'py> OutputFills<'py> {
         has_kth: bool,
     ) -> PyResult<Self> {
         let [always_first, always_last] = keys.row_options.always_selected;
-        // Keys that are always selected do not count for the k-th key, so a row has none if they fill all `k`
-        // slots.
+        // A key that is always selected cannot be the k-th key. A row therefore has no k-th key if such keys
+        // fill all `k` slots.
         let may_lack_kth =
             has_kth && (keys.may_have_short_rows || keys.k <= always_first.saturating_add(always_last));
         let mut value_and_index = None;
@@ -105,7 +105,8 @@ impl<'py> FillElement<'py> {
         }
         let worst = if is_largest { f64::NEG_INFINITY } else { f64::INFINITY };
         let value = user_fill.map_or(Ok(worst), Argument::to_f64)?;
-        // Round the value here, so that the framework and the engine write the same bits.
+        // Round the value here, so that the framework and the engine write the same bits. In the default
+        // floating-point mode, a subnormal value is not flushed to zero.
         in_default_float_mode(|| match dtype {
             KeyType::F16 => Self::new::<_, f64>(py, f16::from_f64(value)),
             KeyType::BF16 => Self::new::<_, f64>(py, bf16::from_f64(value)),
@@ -126,7 +127,8 @@ impl<'py> FillElement<'py> {
         with_type!(dtype, T in integers => Self::new::<_, T>(py, T::try_from(value).map_err(overflow_error)?))
     }
 
-    /// Stores `value`, which is converted to the Rust type `N` on its way to Python.
+    /// Stores the bytes of `value`, and creates its Python scalar by way of the type `N`. Floats go through
+    /// `f64`, because `f16` and `bf16` have no conversion to Python.
     fn new<T: bytemuck::Pod, N: From<T> + IntoPyObject<'py>>(py: Python<'py>, value: T) -> PyResult<Self> {
         let mut bytes = [0; 8];
         bytes[..size_of::<T>()].copy_from_slice(bytemuck::bytes_of(&value));

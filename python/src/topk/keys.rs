@@ -26,7 +26,7 @@ pub(super) struct SelectionKeys<'py> {
     pub(super) ragged: Option<RaggedRows>,
     pub(super) row_options: RowOptions,
     /// The caller's boolean mask, if it is to be read in place as an [`UnpackedMask`]. It is kept so that it
-    /// can still be packed if the library rejects that.
+    /// can still be packed if the library cannot read booleans in this call.
     pub(super) mask_to_pack: Option<Argument<'py>>,
     /// The copy of `x` that owns `buffer`, if `x` had to be copied.
     pub(super) copy: Option<Array<'py>>,
@@ -44,7 +44,8 @@ pub(super) struct SelectionKeys<'py> {
     pub(super) is_dim_moved_last: bool,
     /// Whether the caller has given row lengths in any form, including ends and offsets.
     pub(super) has_lengths: bool,
-    /// Whether [`clamp_to_page_table`] has shortened the rows, with kernels of the framework.
+    /// Whether [`clamp_to_page_table`] has limited the row lengths, which it does with the framework's own
+    /// kernels.
     pub(super) is_clamped_by_framework: bool,
 }
 
@@ -54,9 +55,9 @@ pub(super) struct CallProperties {
     pub(super) allows_large_k: bool,
     /// Whether any result has one element per row.
     pub(super) has_row_results: bool,
-    /// Whether the call only loads the kernels for calls of other shapes. Those may need a packed mask, so
-    /// its mask is always packed.
-    pub(super) is_template: bool,
+    /// Whether the call comes from `prepare_select`, which only loads the kernels for calls of other shapes.
+    /// Those calls may need a packed mask, so a boolean mask is never read in place.
+    pub(super) is_preparation: bool,
 }
 
 impl<'py> SelectionKeys<'py> {
@@ -68,7 +69,7 @@ impl<'py> SelectionKeys<'py> {
         x: &Array<'py>,
         options: &mut Options<'py>,
         [dim, k]: [i128; 2],
-        CallProperties { allows_large_k, has_row_results, is_template }: CallProperties,
+        CallProperties { allows_large_k, has_row_results, is_preparation }: CallProperties,
     ) -> PyResult<Self> {
         let mut ragged = RaggedRows::from_options(options, inputs, x)?;
         let large_k_policy = if allows_large_k || ragged.is_some() {
@@ -98,7 +99,7 @@ impl<'py> SelectionKeys<'py> {
         let allows_unpacked_mask =
             ragged.is_none() && options.starts.is_none() && options.mask_rows.is_none();
         let unpacked_mask = match &options.mask {
-            Some(mask) if allows_unpacked_mask && !is_template => {
+            Some(mask) if allows_unpacked_mask && !is_preparation => {
                 UnpackedMask::try_import(inputs, mask, x, dim, k)?
             }
             _ => None,
@@ -117,8 +118,8 @@ impl<'py> SelectionKeys<'py> {
         } else {
             is_clamped_by_framework =
                 clamp_to_page_table(inputs, options, &batch_shape, (&mut row_options, &mut ragged))?;
-            // A kernel cannot reject a row that is longer than its mask, as the CPU engine does, so limit the
-            // length.
+            // The CPU engine rejects a row that is longer than its mask. A kernel cannot, so on a GPU such a
+            // row is truncated.
             if let Some(mask_length) = row_options.mask.map(RowTable::max_masked_keys) {
                 row_options.lengths = row_options
                     .lengths
@@ -161,6 +162,9 @@ impl<'py> SelectionKeys<'py> {
         };
         // The results of ragged rows have an extra leading dimension, which numbers the rows.
         let dim = if ragged.is_some() { dim + 1 } else { dim };
+        // `inner` is the product of the dimensions after `dim`. If it exceeds 1, a row's items are strided in
+        // the results, but the engine writes the items of pitched rows consecutively. The results of a
+        // superset are copied out through their own strides instead.
         let is_dim_moved_last = inner > 1
             && matches!(rows, RowLayout::Pitched { .. })
             && uneven.as_deref().and_then(UnevenStrategy::as_superset).is_none();
@@ -213,10 +217,11 @@ unsafe fn check_starts(row_options: &RowOptions, batch_shape: &[usize], length: 
     rows.check().map_err(|error| to_py_err_with_rows(&error, row_options.row_labels(batch_shape)))
 }
 
-/// Shortens each row to the keys that its page table covers, if the call has a page table and `index_offsets`
-/// is an array. Returns whether it did so.
+/// Limits each row to the keys whose index, plus the row's index offset, is covered by the page table. Does
+/// nothing, and returns false, unless the call has a page table and `index_offsets` is an array.
 ///
-/// This takes extra launches. With a scalar offset or none, the library shortens the rows itself at no cost.
+/// The framework computes the new lengths, which takes extra launches. With a scalar offset or none, the
+/// library shortens the rows itself at no cost.
 fn clamp_to_page_table<'py>(
     inputs: &mut CallInputs<'_, 'py>,
     options: &Options<'py>,
@@ -228,6 +233,7 @@ fn clamp_to_page_table<'py>(
     else {
         return Ok(false);
     };
+    // The number of keys that one row of the page table covers.
     let slots = table.width().saturating_mul(page_size).min(i64::MAX as usize);
     // `sizes` holds the ends of ragged rows, and the lengths of other rows.
     let (begins, sizes) = inputs.framework.clamp_to_page_table(kwargs, batch_shape, slots)?;
@@ -251,11 +257,12 @@ pub(crate) enum LargeKPolicy {
     Pad,
     /// Reject it, with a message that suggests `select`.
     RejectAndSuggestSelect,
+    /// Reject it, with a message that only states the limit.
     Reject,
 }
 
 /// Validates `dim` and `k` for an array of this `shape`, and returns them. A negative `dim` counts from the
-/// end.
+/// end. A zero-dimensional array counts as one row of one key.
 pub(crate) fn checked_dim_and_k(
     shape: &[usize],
     dim: i128,

@@ -99,8 +99,8 @@ pub(crate) fn select<'py>(
     })
 }
 
-/// Returns the plan as text. It describes a call of `select` if `outputs` is given, and otherwise a call of
-/// `topk`.
+/// Returns the plan as text. It describes a call of [`select`] with these `outputs` if they are given, and
+/// otherwise a call of [`topk`] with this `out`.
 #[pyfunction]
 pub(crate) fn plan<'py>(
     adapter: &Object<'py>,
@@ -128,7 +128,8 @@ pub(crate) fn plan<'py>(
 }
 
 /// Loads the kernels that this call of `select` would need for each `[row_count, row_length]` in `shapes`.
-/// The loading is repeated whenever the tuning table or a launch limit changes.
+/// The loading is repeated whenever the tuning table or a launch limit changes. On the CPU, this only checks
+/// the arguments.
 #[pyfunction]
 pub(crate) fn prepare_select<'py>(
     adapter: &Object<'py>,
@@ -162,7 +163,8 @@ pub(crate) fn tuning_status<'py>(
 }
 
 /// Lists the variants that the tuner would try for this call of `select`, by the name of each one's selection
-/// kernel. Also loads the kernels of every variant whose selection kernel is called `to_load`.
+/// kernel, so a name may occur several times. Also loads the kernels of every variant whose selection kernel
+/// is called `to_load`.
 #[pyfunction]
 pub(crate) fn variants<'py>(
     adapter: &Object<'py>,
@@ -189,12 +191,13 @@ pub(crate) fn variants<'py>(
     })
 }
 
-/// The Python function that was called. Only `select` allows `k` to exceed the row length.
+/// The Python function that was called, or whose call is being described. `TopK` rejects a `k` that exceeds
+/// the row length, unless the rows are ragged.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum EntryPoint {
     TopK,
     Select,
-    /// `select`, but only to load the kernels for other shapes.
+    /// [`prepare_select`], which loads the kernels that `select` would need for other shapes.
     Prepare,
 }
 
@@ -277,7 +280,7 @@ fn with_checked_call<'py, T>(
         let inputs = &mut CallInputs::new(framework);
         let properties = CallProperties {
             allows_large_k: entry_point != EntryPoint::TopK,
-            is_template: entry_point == EntryPoint::Prepare,
+            is_preparation: entry_point == EntryPoint::Prepare,
             has_row_results: requests.has_row_results(),
         };
         let keys = &SelectionKeys::import(inputs, x, options, [dim, k], properties)?;
@@ -306,7 +309,8 @@ fn with_checked_call<'py, T>(
             outputs,
             output_pitch,
         };
-        // If the library cannot read the boolean mask in place, pack it after all.
+        // If the library cannot read the boolean mask in place, pack it after all. `with_packed_mask` is
+        // declared outside the `if`, so that `selection` can borrow it.
         if let Some(mask) = &keys.mask_to_pack
             && !run::is_supported_on_gpu(framework, &selection)?
         {
@@ -320,11 +324,12 @@ fn with_checked_call<'py, T>(
     })
 }
 
-/// Returns the fastest reproducible order for a call that has asked for unsorted output.
+/// Returns the output order that is cheapest on a GPU, for a call that has asked for unsorted output but must
+/// be reproducible.
 ///
-/// Rows with lengths and keys of 2 or 4 bytes use the serving kernel, which orders items by index faster than
-/// it sorts them by value. For all other calls, ordering by index needs slower kernels or more launches than
-/// sorting by value.
+/// A call with row lengths, keys of 2 or 4 bytes and a moderate `k` uses the serving kernel, which orders
+/// items by index faster than it sorts them by value. For all other calls, ordering by index needs slower
+/// kernels or more launches than sorting by value.
 ///
 /// `_torch/calls/repeating.py` applies the same rule.
 fn cheapest_fixed_order(keys: &SelectionKeys<'_>) -> OutputOrdering {

@@ -14,8 +14,8 @@ use pyo3::types::{PyDict, PyString};
 
 macro_rules! declare_options {
     ($($name:ident)*) => {
-        /// The keyword arguments of a call. A field is `None` if the argument is missing or is Python's
-        /// `None`.
+        /// The keyword arguments of a call. A field is `None` if the argument is missing, is Python's `None`,
+        /// or has already been consumed by [`take_option`] or the like.
         #[derive(Default)]
         pub(super) struct Options<'py> {
             $(pub(super) $name: Option<Argument<'py>>,)*
@@ -65,7 +65,7 @@ pub(super) struct RowLengths {
     /// The number of consecutive rows that share one entry of `sizes`, as in speculative decoding. The last
     /// of those rows has the given size, and each earlier row is one key shorter than the next.
     pub(super) next_n: usize,
-    /// An upper bound on the row lengths.
+    /// An upper bound on the row lengths, or `usize::MAX` if there is none.
     pub(super) max_length: usize,
 }
 
@@ -77,9 +77,9 @@ pub(super) struct RowOptions {
     pub(super) starts: Option<Buffer>,
     /// The number of items to select from each row, at most the call's `k`.
     pub(super) ks: Option<Buffer>,
-    /// Whether the engine also pads each output row from its entry in `ks` up to the call's `k`. It is false
-    /// on a GPU, where that would rule out the serving kernel's fast path, so the outputs are filled in
-    /// advance instead.
+    /// Whether the engine also pads each output row from its entry in `ks` up to the call's `k`. It is true
+    /// for a call with `ks` on the CPU. On a GPU, this padding would rule out the serving kernel's fast path,
+    /// so the outputs are filled in advance instead.
     pub(super) fills_to_pitch: bool,
     pub(super) mask: Option<RowTable>,
     /// Takes the place of `mask` if a GPU reads the booleans in place.
@@ -119,8 +119,8 @@ impl RowOptions {
         }
     }
 
-    /// Returns placeholder options for any number of rows of up to `max_row_length` keys. See
-    /// [`Buffer::unbounded`].
+    /// Returns placeholder options for any number of rows. See [`Buffer::unbounded`]. A page table is widened
+    /// to cover rows of `max_row_length` keys, but a mask with several rows keeps its width.
     pub(super) fn unbounded(&self, max_row_length: usize) -> Self {
         let unbounded_offsets = |offsets| {
             if let IndexOffsets::PerRow(buffer) = offsets {
@@ -170,7 +170,7 @@ pub(super) fn take_option<'py, T>(
 
 impl<'py> Options<'py> {
     /// Consumes the options that make up the contract. Each missing option gets the strongest guarantee that
-    /// is compatible with the given ones.
+    /// is compatible with the given ones and with `is_sorted`, the call's argument `sorted`.
     pub(super) fn take_contract(&mut self, is_sorted: bool) -> PyResult<Contract> {
         let determinism = take_option(&mut self.determinism, |argument| {
             argument.parse_choice(&Determinism::ALL, Determinism::word)
@@ -242,6 +242,7 @@ impl<'py> Options<'py> {
         (shape, dim): (&[usize], usize),
         is_ragged: bool,
     ) -> PyResult<RowOptions> {
+        // A call without keyword arguments has nothing to import.
         let Some(kwargs) = self.kwargs.clone() else { return Ok(RowOptions::default()) };
         check_prerequisite(
             &self.lengths,

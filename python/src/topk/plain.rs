@@ -46,9 +46,9 @@ impl PlainTopk<'_> {
         })
     }
 
-    /// Enqueues the call on the engine's stream, or adds it to the graph that is being captured.
-    /// `allocate(bytes)` must return a workspace of that size, as an owner that keeps it alive and its
-    /// memory.
+    /// Enqueues the call on the engine's stream, or adds it to the graph that is being captured. If the call
+    /// needs a workspace, `allocate(bytes)` must return a pair: an owner, which keeps the workspace alive
+    /// until the kernels have been enqueued, and a buffer of `bytes` bytes.
     ///
     /// # Safety
     ///
@@ -84,6 +84,8 @@ impl PlainTopk<'_> {
         Ok(())
     }
 
+    /// Calls `work` with this call as a [`RawSelection`]. The selection borrows temporaries, so it cannot be
+    /// returned.
     fn with_selection<T>(&self, work: impl FnOnce(&RawSelection<'_>) -> T) -> T {
         let Self { direction, contract, keys, rows, k, values, indices, .. } = *self;
         work(&RawSelection {

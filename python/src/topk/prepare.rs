@@ -20,7 +20,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// Every preparation so far, with the ordinal of its GPU.
 static PREPARATIONS: Mutex<Vec<(usize, Arc<KernelPreparation>)>> = Mutex::new(Vec::new());
 
-/// Locks [`PREPARATIONS`]. It requires the GIL, so that no thread holds the lock when another thread forks.
+/// Locks [`PREPARATIONS`]. The unused parameter proves that the caller holds the GIL, so that no thread holds
+/// the lock when another thread forks.
 fn lock_preparations(_: Python<'_>) -> MutexGuard<'static, Vec<(usize, Arc<KernelPreparation>)>> {
     PREPARATIONS.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -34,6 +35,7 @@ pub(super) struct KernelPreparation {
     keys: Buffer,
     k: usize,
     row_options: RowOptions,
+    /// See [`RawSelection::fill`].
     fill: Option<[[u8; 8]; 2]>,
     outputs: Outputs<Option<Buffer>>,
     output_pitch: Option<usize>,
@@ -97,8 +99,8 @@ impl KernelPreparation {
 pub(crate) fn repeat_preparations(py: Python<'_>) {
     let preparations = lock_preparations(py).clone();
     for (ordinal, preparation) in preparations {
-        // Ignore errors, because the new setting applies regardless. The call that needs the kernel will
-        // report them.
+        // Ignore errors, because the new setting applies regardless. If a kernel could not be loaded, the
+        // call that needs it will report an error.
         let _ = default_stream_gpu(py, ordinal).and_then(|gpu| preparation.load_kernels(py, &gpu));
     }
 }

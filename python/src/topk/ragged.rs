@@ -22,6 +22,7 @@ pub(crate) struct RaggedRows {
     /// next one begins, and there is one more entry than there are rows.
     begins: Buffer,
     ends: Option<Buffer>,
+    /// An upper bound on the row lengths. The CPU engine rejects a longer row, and a GPU truncates it.
     max_length: Option<usize>,
 }
 
@@ -44,7 +45,8 @@ impl RaggedRows {
             .transpose()
     }
 
-    /// Imports the boundaries of ragged rows in `x`. If `ends` is `None`, `begins` holds offsets.
+    /// Imports the boundaries of ragged rows in `x`. If `ends` is `None`, `begins` holds offsets. On the CPU,
+    /// this also checks the boundaries' values.
     pub(crate) fn new<'py>(
         inputs: &mut CallInputs<'_, 'py>,
         x: &Array<'py>,
@@ -98,7 +100,8 @@ impl RaggedRows {
         Self { begins, ends: Some(ends), ..self }
     }
 
-    /// Limits each row to at most `limit` keys.
+    /// Lowers the upper bound on the row lengths to `limit`, unless it is already lower. A GPU truncates
+    /// longer rows.
     pub(crate) fn clamp_length(self, limit: usize) -> Self {
         Self { max_length: Some(self.max_length.map_or(limit, |length| length.min(limit))), ..self }
     }

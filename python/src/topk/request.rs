@@ -35,7 +35,8 @@ pub(super) struct RawSelection<'t> {
     /// The bytes of the padding value and of the padding index, if the call may need padding.
     pub(super) fill: Option<[[u8; 8]; 2]>,
     pub(super) outputs: &'t Outputs<Option<Buffer>>,
-    /// The distance in elements between the rows of the item outputs. `None` means `k`.
+    /// The distance in elements between the rows of the item outputs (the values, indices and raw indices).
+    /// `None` means `k`.
     pub(super) output_pitch: Option<usize>,
 }
 
@@ -83,7 +84,8 @@ impl RawSelection<'_> {
         })
     }
 
-    /// Returns the selection for the first of the `runs`. All runs have the same plan and workspace size.
+    /// Returns the selection for the first of the `runs`, or a copy of `self` if `runs` is `None`. All runs
+    /// have the same plan and workspace size.
     pub(super) fn first_run(&self, runs: Option<&RowRuns>) -> Self {
         let pitch = runs
             .map(|runs| runs.output_row_stride * self.output_pitch.unwrap_or(self.k))
@@ -112,7 +114,8 @@ impl RawSelection<'_> {
         with_type!(self.keys.dtype, K => unsafe { self.with_segments::<K, M, A>(action) })
     }
 
-    /// Builds the request's segments, and continues with [`with_outputs`](Self::with_outputs).
+    /// Builds the request's segments, and continues with [`with_outputs`](Self::with_outputs). The segments
+    /// of the first match arm have another type than those of the other two, so that arm makes its own call.
     ///
     /// # Safety
     ///
@@ -131,6 +134,8 @@ impl RawSelection<'_> {
                     .pitch(pitch)
                     .element_stride(stride);
                 if let Some(starts) = self.row_options.starts {
+                    // A row must end within the array's own row length, which can differ from the pitch in a
+                    // view.
                     rows = with_type!(starts.dtype, T in integers => rows.starts(borrow_input!(starts, T)).starts_within(array_length));
                 }
                 if let Some(RowLengths { sizes, are_ends, next_n, .. }) = lengths {
@@ -235,8 +240,8 @@ impl RawSelection<'_> {
         request
     }
 
-    /// Adds the options that every kind of request supports. Each builder call moves the request, which has
-    /// hundreds of bytes, so most calls are made only if their option is given.
+    /// Adds the options that every kind of request supports. Each builder method moves the request, which has
+    /// hundreds of bytes, so most of them are called only if their option is given.
     ///
     /// # Safety
     ///
@@ -293,7 +298,8 @@ impl RawSelection<'_> {
     }
 }
 
-/// Lowers the index offsets to the library's form.
+/// Converts the index offsets to a [`LoweredArg`], which has the same Rust type for a scalar and for an array
+/// of any integer dtype.
 ///
 /// # Safety
 ///

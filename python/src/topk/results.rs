@@ -1,8 +1,8 @@
 //! The outputs of a selection: the arrays that the call returns, and the buffers that the engine writes.
 //!
-//! The parameter of [`Outputs`] changes as a call proceeds. An [`OutputRequest`] says what the caller wants.
-//! It is imported as an [`OutputTarget`], and then allocated as a [`PreparedOutput`], whose [`Buffer`] the
-//! engine writes.
+//! The type parameter of [`Outputs`] changes as a call proceeds. An [`OutputRequest`] says what the caller
+//! wants. It is imported as an [`OutputTarget`], and then allocated as a [`PreparedOutput`], whose [`Buffer`]
+//! the engine writes.
 
 use super::fill::OutputFills;
 use super::keys::SelectionKeys;
@@ -19,7 +19,8 @@ use pyo3::types::PyBool;
 
 macro_rules! declare_outputs {
     ($count:literal: $($name:ident)*) => {
-        /// One `T` for each result of `select`, in the order of the Python class `Selected`.
+        /// One `T` for each result of `select`, in the order of the Python class `Selected` in `_topk.py`,
+        /// which documents the fields.
         #[derive(Default)]
         pub(super) struct Outputs<T> {
             $(pub(super) $name: T,)*
@@ -165,6 +166,8 @@ impl<'py> Outputs<Option<OutputTarget<'py>>> {
         keys: &SelectionKeys<'py>,
     ) -> Option<usize> {
         let targets = self.each_ref();
+        // A pitch requires the items to run along the last dimension. With `ks`, the CPU engine would pad
+        // each row up to the pitch, and so overwrite the gaps, and a GPU writes a prefilled temporary array.
         let supports_pitch = keys.dim + 1 == keys.item_shape.len() && keys.row_options.ks.is_none();
         let (item_targets, row_targets) = targets.split_at(ITEM_OUTPUT_COUNT);
         common_pitch(item_targets, row_targets, inputs, keys.buffer)
@@ -239,7 +242,8 @@ impl Outputs<Option<Buffer>> {
 }
 
 impl Outputs<Option<PreparedOutput<'_>>> {
-    /// Returns the buffers that the engine writes, and rejects outputs that share memory.
+    /// Returns the buffers that the engine writes, and rejects outputs that share memory, as far as
+    /// [`PreparedOutput::check_disjoint`] can tell.
     pub(super) fn buffers(&self) -> PyResult<Outputs<Option<Buffer>>> {
         let mut buffers = Outputs::default();
         let outputs = self.each_ref();

@@ -32,8 +32,8 @@ pub(super) enum EngineOperation<'t> {
     ListVariants,
     /// Report how the tuning table applies to the call.
     TuningStatus,
-    /// Tune the call, which writes its results and returns a report. During a graph capture this does
-    /// nothing.
+    /// Time the call's variants, and return a report. This also writes the call's results. During a graph
+    /// capture it does nothing.
     Tune(&'t TuningSettings),
 }
 
@@ -117,6 +117,7 @@ pub(super) unsafe fn execute(
             // SAFETY: computing the workspace size accesses no device memory.
             let bytes = unsafe { selection.apply(WorkspaceBytesAction(&env)) }
                 .map_err(|error| to_py_err_with_rows(&error, row_labels))?;
+            // Operations other than `Run` need the workspace's size, but never access its memory.
             let placeholder_workspace = Buffer { address: 0, len: bytes, dtype: KeyType::U8 };
             // If overlapping rows would need too much workspace, process them in groups. See the module
             // `windows`.
@@ -137,8 +138,8 @@ pub(super) unsafe fn execute(
                 {
                     return Ok(OperationResult::GroupedPlan(plan, groups.len()));
                 }
-                // This call may be the warm-up for a graph capture. A captured call cannot wait for the
-                // lengths, so it processes all rows at once. Load the kernels for that case too.
+                // This call may be the warm-up for a graph capture. A captured call cannot synchronise to
+                // read the row lengths, so it processes all rows at once. Load the kernels for that case too.
                 perform(EngineOperation::LoadKernels, Some(placeholder_workspace)).map_err(to_py_err)?;
                 return groups
                     .iter()
@@ -160,7 +161,7 @@ pub(super) unsafe fn execute(
 ///
 /// # Safety
 ///
-/// The conditions of [`execute`] apply.
+/// The conditions of [`execute`] apply, and `uneven` must have been chosen for the selection's keys.
 pub(super) unsafe fn execute_uneven(
     framework: &Framework<'_>,
     (selection, uneven): (&RawSelection<'_>, &UnevenStrategy),
@@ -191,7 +192,8 @@ pub(super) unsafe fn execute_uneven(
     Ok(OperationResult::None)
 }
 
-/// Returns whether the framework's device is a GPU whose engine can plan `selection`.
+/// Returns whether the framework's device is a GPU whose engine can plan `selection`. It finds out by asking
+/// for the workspace size, which fails for an unsupported call.
 pub(super) fn is_supported_on_gpu(framework: &Framework<'_>, selection: &RawSelection<'_>) -> PyResult<bool> {
     let Engine::Gpu(gpu) = Engine::for_call(framework)? else { return Ok(false) };
     let env = Env::gpu(Gpu::clone(&gpu)).require_contract(selection.contract).map_err(to_py_err)?;

@@ -1,9 +1,10 @@
-//! Splits a GPU call into groups of rows, if its workspace would otherwise be far larger than its keys.
+//! Splits a GPU call into several engine calls, if its workspace would otherwise be far larger than its keys.
+//! In this module, a *group* is the range of rows of one engine call, not a group of blocks.
 //!
 //! This concerns *windows*, the ragged rows that are given by `begins` and `ends`. Windows may overlap, so if
 //! the engine copies their keys to the workspace, it reserves the maximum row length for every row. To avoid
 //! that, the call synchronises to read the actual lengths, and processes each group with that group's own
-//! maximum length.
+//! maximum length. A graph capture cannot synchronise, so a captured call is never split.
 
 use super::ragged::RaggedRows;
 use super::request::RawSelection;
@@ -19,8 +20,8 @@ use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 use std::ops::Range;
 
-/// The number of keys that a group may always reserve, however small `x` is. Smaller groups would not pay
-/// off, because each one adds launches. Copying this many keys takes longer than a launch.
+/// The number of keys for which a group may always reserve workspace, however small `x` is. Each group adds
+/// launches, so a group should be large enough that copying its keys takes longer than a launch.
 const MIN_GROUP_CAPACITY: usize = 1 << 21;
 
 /// The maximum size of a key and its index in the workspace: 8 bytes and 4 bytes.
@@ -40,8 +41,9 @@ impl RawSelection<'_> {
         MIN_GROUP_CAPACITY.max(2 * self.keys.len)
     }
 
-    /// Returns whether the call must be split: its rows are windows, and both their maximum total length and
-    /// `workspace_bytes` exceed the capacity of one group.
+    /// Returns whether the call must be split: its rows are windows, their maximum total length exceeds the
+    /// [capacity of one group](Self::group_capacity), and so does the number of keys that fit in
+    /// `workspace_bytes`.
     pub(super) fn needs_groups(&self, workspace_bytes: usize) -> bool {
         let Some(ragged) = self.ragged.filter(|ragged| ragged.windows().is_some()) else { return false };
         let max_total_keys = ragged.row_count().saturating_mul(self.max_row_length());
@@ -68,7 +70,7 @@ impl RawSelection<'_> {
         let [begins, ends] = self.ragged.and_then(RaggedRows::windows).expect("only windows need groups");
         // Copies a buffer to the host, and returns a function from a row to its entry.
         let download_positions = |buffer: Buffer| {
-            // One `u64` per entry is large enough, and aligned, for each of the three dtypes.
+            // One `u64` per entry is large enough, and aligned, for int32, int64 and uint64 alike.
             let mut host_copy = try_filled_vec(0u64, buffer.len).map_err(to_py_err)?;
             // SAFETY: `buffer` holds the begins or the ends, which the caller guarantees to be alive on this
             // device.
@@ -84,8 +86,8 @@ impl RawSelection<'_> {
         let row_count = begins.len.min(ends.len);
         let begin = download_positions(begins)?;
         let end = download_positions(ends)?;
-        // A kernel also clamps each begin and end to the array, which can only shorten a row. These lengths
-        // are therefore upper bounds on the kernel's.
+        // A kernel also clamps each begin and end to the array, which can only shorten a row. The lengths
+        // computed here are therefore upper bounds on the lengths that the kernel uses.
         let max_length = self.max_row_length() as i128;
         let lengths = (0..row_count).map(|row| (end(row) - begin(row)).clamp(0, max_length) as usize);
         Ok(group_rows(lengths, self.group_capacity()))

@@ -48,8 +48,8 @@ impl CpuBackend {
 }
 
 /// Evaluates `$body`, which yields a [`BackendResult`], with `$backend` bound to a [`GpuBackend`] if `$gpu`
-/// is `Some`, and otherwise to a [`CpuBackend`]. It cannot be a generic function, because a job has separate
-/// methods for each engine.
+/// is `Some`, and otherwise to a [`CpuBackend`]. It cannot be a generic function, because the library's jobs
+/// have separate methods for each engine.
 macro_rules! with_backend {
     ($gpu:expr, $backend:ident => $body:expr) => {
         match $gpu {
@@ -71,6 +71,7 @@ macro_rules! run_with_workspace {
     ($backend:expr, $env:expr, $job:expr) => {{
         let job = $job;
         let bytes = cluster_topk::Job::workspace_bytes(&job, $env)?;
+        // Allocate at least one byte, so that the driver is never asked for an empty allocation.
         let mut workspace = $backend.upload(&vec![0u8; bytes.max(1)])?;
         let job = job.workspace(&mut workspace);
         let plan = job.plan($env)?;

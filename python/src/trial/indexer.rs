@@ -19,12 +19,13 @@ use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 
-/// The reason that a plan reports if it uses the variant that [`Gpu::with_variant`] has forced.
+/// The text in a GPU plan's `why` if the plan uses the variant that [`Gpu::with_variant`] has forced. Any
+/// other text means that the planner has chosen instead.
 const FORCED_VARIANT_REASON: &str = "the least time by measurement";
 /// The initial value of the outputs, which differs from every index and from the padding.
 const UNWRITTEN: i32 = -2;
 
-/// The fields of the Python class `IndexerCase` in `_commands/servers.py`.
+/// The fields of the Python class `IndexerCase` in `_commands/servers.py`, except for its `dtype`.
 #[derive(FromPyObject)]
 struct IndexerCase {
     /// The number of keys that `keys` holds for each row, which is at least the row's length.
@@ -40,11 +41,12 @@ struct IndexerCase {
     is_ascending: bool,
 }
 
-/// The description of the kernels, and the indices from both launches, concatenated.
+/// The description of the kernels, and the indices from the first call followed by those from the second.
 type IndexerTrialResult = (String, Vec<i32>);
 
-/// Makes the call twice in a row, so that on a GPU the second launch can overlap the first. Returns `None` if
-/// `variant` is given but does not support the case.
+/// Makes the indexer's call for `case`, an [`IndexerCase`] with a `dtype`. The call is made twice without
+/// synchronising, so that on a GPU the second launch can overlap the first. Returns `None` if `variant` is
+/// given but does not support the case.
 #[pyfunction]
 pub(crate) fn trial_of_indexer(
     case: &Object<'_>,
@@ -74,7 +76,7 @@ fn parse_variant(name: &str) -> PyResult<Variant> {
 
 /// Returns an engine that is set up as in an inference server: it uses programmatic dependent launch, and
 /// [counters](crate::counters) that need no clearing. If `variant` is given, the engine uses it for every
-/// call that it supports.
+/// call that the variant supports.
 fn server_engine(py: Python<'_>, ordinal: usize, variant: Option<Variant>) -> PyResult<Gpu> {
     let gpu = default_stream_gpu(py, ordinal)?.with_dependent_launches();
     let default_stream = 0;

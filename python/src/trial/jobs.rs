@@ -26,6 +26,7 @@ const UNWRITTEN: i32 = -2;
 pub(crate) struct LogitsCase {
     rows: usize,
     vocabulary: usize,
+    /// `None` turns top-k off.
     k: Option<usize>,
     top_p: f32,
     dtype: String,
@@ -44,7 +45,8 @@ pub(crate) struct RouterCase {
     bias: PyBackedBytes,
 }
 
-/// Runs `work` on the CPU, or on the GPU `ordinal` with dependent launches, as a server would.
+/// Runs `work` with the GIL released. It receives an engine on the GPU `ordinal`, which uses programmatic
+/// dependent launch as in an inference server, or `None` for the CPU.
 pub(super) fn run_with_server_engine(
     py: Python<'_>,
     ordinal: Option<usize>,
@@ -56,7 +58,7 @@ pub(super) fn run_with_server_engine(
     })
 }
 
-/// Evaluates `$body` with `$logit` as the type that `$dtype` names.
+/// Evaluates `$body` with `$logit` as `bf16` if `$dtype` is "bfloat16", and otherwise as `f32`.
 macro_rules! with_logit_type {
     ($dtype:expr, $logit:ident => $body:expr) => {
         if $dtype == "bfloat16" {

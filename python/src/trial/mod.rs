@@ -1,8 +1,9 @@
-//! The native side of `python -m cluster_topk`. A *trial* makes one test call on a GPU or on the CPU, and
+//! The native side of `python -m cluster_topk`. A *trial* runs one test case on a GPU or on the CPU, and
 //! returns its results for the command to compare. Trials need no framework, because their arrays are `bytes`
 //! and lists.
 //!
-//! The parameter `ordinal` of a trial selects the GPU, and `None` selects the CPU.
+//! The parameter `ordinal` of a trial selects the GPU, and `None` selects the CPU. The functions in this file
+//! are not trials, but describe the library and the GPU to the command.
 //!
 //! | module | subject |
 //! | --- | --- |

@@ -45,7 +45,7 @@ pub(crate) struct MaskCase {
     booleans: PyBackedBytes,
 }
 
-/// Merges the parts of each row. The results are the values, followed by their ids.
+/// Merges each row's `parts` top-k lists into one. The results are the values, followed by their ids.
 #[pyfunction]
 pub(crate) fn trial_of_merge(
     py: Python<'_>,
@@ -69,7 +69,7 @@ pub(crate) fn trial_of_merge(
     })
 }
 
-/// Keeps the largest keys of each row.
+/// Keeps the `k` largest keys of each row, and sets the others to zero.
 #[pyfunction]
 pub(crate) fn trial_of_sparsify(
     py: Python<'_>,

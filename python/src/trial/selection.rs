@@ -18,7 +18,7 @@ use pyo3::prelude::*;
 /// One key type of each width.
 const KEY_DTYPES: &[KeyType] = &[KeyType::U8, KeyType::BF16, KeyType::F32, KeyType::I64];
 
-/// The fields of the Python class `SelectionCase` in `_commands/check.py`.
+/// The fields of the Python class `Case` in `_commands/check.py`, except for its `dtype`.
 #[derive(FromPyObject)]
 pub(crate) struct SelectionCase {
     rows: usize,
@@ -54,6 +54,7 @@ pub(crate) fn trial(
         let family = family.transpose()?;
         let case = case.extract::<SelectionCase>()?;
         let gpu = ordinal.map(|ordinal| default_stream_gpu(py, ordinal)).transpose()?;
+        // Force `family`, if it is given. `with_variant` also accepts a whole family.
         let gpu = gpu.map(|gpu| family.into_iter().fold(gpu, Gpu::with_variant));
         let run = || with_type!(dtype, K in [U8 u8, BF16 bf16, F32 f32, I64 i64] => case.run::<K>(gpu.clone(), family.is_some()));
         py.detach(|| if gpu.is_some() { with_context_restored(run) } else { run() }).map_err(to_py_err)
@@ -89,6 +90,7 @@ impl SelectionCase {
         }
         let plan = request.plan(&env)?;
         let description = match &plan.engine {
+            // The planner has chosen another family, because the forced one does not support the case.
             EnginePlan::Gpu(plan) if is_forced && plan.why != "forced" => return Ok(None),
             EnginePlan::Gpu(_) => describe_kernels(&plan),
             // The library has fallen back to the CPU. Report that, because comparing the CPU with itself

@@ -1,11 +1,11 @@
 //! The part of XLA's C interface that the handlers use, with the names from `xla/ffi/api/c_api.h`.
 //!
 //! The declarations are repeated here so that the package builds without JAX. A test compares [`layout`] with
-//! the header in jaxlib. They differ from the header in three ways:
+//! the header in jaxlib. The declarations differ from the header in three ways:
 //!
-//! * A structure that XLA allocates may omit trailing fields.
+//! * If XLA allocates a structure, its declaration here may omit trailing fields.
 //! * A field whose name starts with `_` stands for several unused fields.
-//! * `Extension` has no prefix, because its name in the header depends on the version.
+//! * `Extension` lacks the prefix `XLA_FFI_`, because its name in the header depends on the version.
 #![allow(non_camel_case_types, non_snake_case, non_upper_case_globals, reason = "the names of the header")]
 
 use cluster_topk::KeyType;

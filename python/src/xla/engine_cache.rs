@@ -59,8 +59,8 @@ impl XlaStream {
         Ok(())
     }
 
-    /// Returns the engine on this stream, and creates it if necessary. That may make the stream's context
-    /// current.
+    /// Returns the engine on this stream, and creates it if necessary. Creating the first engine of a context
+    /// makes that context current.
     pub(super) fn engine(&self) -> Result<Gpu, Error> {
         if let Some(gpu) = self.with_context_cache(|cache| self.cached_or_sibling_engine(&mut cache.engines))
         {
@@ -78,8 +78,8 @@ impl XlaStream {
     }
 
     /// Returns this stream's engine, or derives one from the engine of another stream in the same context.
-    /// Deriving works during a graph capture, which matters because XLA captures on streams that it has not
-    /// used before.
+    /// Returns `None` if the context has no engine yet. Deriving works during a graph capture, which matters
+    /// because XLA captures on streams that it has not used before.
     fn cached_or_sibling_engine(&self, engines: &mut BTreeMap<usize, Gpu>) -> Option<Gpu> {
         if let Some(gpu) = engines.get(&self.handle.addr()) {
             return Some(gpu.clone());

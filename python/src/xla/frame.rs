@@ -52,7 +52,8 @@ pub(super) unsafe fn try_answer_metadata_query(frame: &XLA_FFI_CallFrame) -> boo
         return false;
     }
     // XLA rejects a handler whose version is newer than its own, or much older, so report the supported
-    // version that is closest to XLA's. The oldest XLA passes no API table with this query.
+    // version that is closest to XLA's. The oldest supported XLA passes no API table with this query, so a
+    // null `api` counts as that version.
     let (oldest, newest) = MINOR_VERSIONS.into_inner();
     // SAFETY: the pointer is null, or points to XLA's static API table.
     let xla_minor_version = unsafe { frame.api.as_ref() }.map_or(oldest, |api| api.api_version.minor_version);

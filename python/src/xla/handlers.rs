@@ -81,6 +81,8 @@ pub(super) unsafe fn handle_cuda_call<const COLUMNS: bool>(
         let stream = unsafe { XlaStream::from_handle(handle) }?;
         let limits = LaunchLimits::current()?;
         let run_stage = || {
+            // The cached engine has no launch limits, so that a change of the limits takes effect in the next
+            // call.
             let gpu = limits.apply(stream.engine()?);
             // SAFETY: the caller guarantees that the buffers are on the stream's device. The engine is on
             // that stream, `engine_cache` never drops it, and `K` is the call's key type.

@@ -30,8 +30,8 @@ use pyo3::prelude::*;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::ptr;
 
-/// Returns the addresses of the handlers for the CPU and for CUDA. They select along the last axis, or along the
-/// one before it if `for_columns` is true.
+/// Returns the addresses of the two handlers, for the CPU and for CUDA in that order. The handlers select
+/// along the last axis, or along the one before it if `for_columns` is true.
 #[pyfunction]
 #[pyo3(signature = (*, for_columns = false))]
 pub(crate) fn xla_handlers(for_columns: bool) -> [usize; 2] {

@@ -18,8 +18,8 @@ pub(super) const MAX_SM_COUNT: u32 = 256;
 /// Returns a workspace size in bytes that is sufficient for the call on every GPU.
 ///
 /// The planner's choice depends on small differences between GPUs, so this takes the maximum over all
-/// variants that support the call. No variant needs more workspace with fewer SMs, or under a limit on the
-/// SMs of grid kernels.
+/// variants that support the call. It is enough to plan for [`MAX_SM_COUNT`] SMs, because no variant needs
+/// more workspace with fewer SMs, or under a [launch limit](crate::limits) on the SMs of grid kernels.
 #[pyfunction]
 pub(crate) fn xla_workspace_bytes(dtype: &str, rows: u64, length: u64, k: u64) -> PyResult<u64> {
     let key_type = parse_key_type(dtype)?;
@@ -40,8 +40,8 @@ pub(crate) fn xla_workspace_bytes(dtype: &str, rows: u64, length: u64, k: u64) -
     Ok(planners_for_largest_gpus().filter_map(max_workspace_bytes).max().unwrap_or(0))
 }
 
-/// Returns a workspace size in bytes that is sufficient on every GPU to select along the middle axis of
-/// `shape`.
+/// Returns a workspace size in bytes that is sufficient on every GPU to select `k` items along the middle
+/// axis of an array of this `shape`.
 ///
 /// Returns `None` if the call would not use the column kernel, which reads such an axis in place. The caller
 /// then has XLA transpose the operand, because XLA can fuse that copy with other operations.
@@ -60,6 +60,7 @@ pub(crate) fn xla_column_workspace_bytes(dtype: &str, shape: [u64; 3], k: u32) -
     if !is_supported || !columns.is_faster(has_mask) {
         return Ok(None);
     }
+    // Take the maximum over every number of SMs that a call may use.
     let workspace_sizes =
         (1..=MAX_SM_COUNT).map(|sm_count| columns.plan(sm_count).map(|plan| plan.workspace_bytes()));
     Ok(workspace_sizes.collect::<Option<Vec<_>>>().and_then(|sizes| sizes.into_iter().max()))
