@@ -122,8 +122,8 @@ fn split_last_dim(array: &Array<'_>) -> PyResult<(Dims, usize)> {
 }
 
 /// Imports the argument `ids` as int64. It labels each of the `length` columns of the keys, and is either one
-/// row that all rows share, or one row for each row of keys. Returns their buffer and their row pitch, which
-/// is 0 if they are shared.
+/// row that all rows share, or one row for each row of keys. Returns the buffer and its row pitch, which is 0
+/// for a shared row.
 fn import_ids<'py>(
     inputs: &mut CallInputs<'_, 'py>,
     argument: &Argument<'py>,
@@ -177,13 +177,13 @@ fn aliased_rows(keys: &Array<'_>, out: &Array<'_>) -> Option<(Buffer, usize)> {
 #[derive(Clone, Copy)]
 enum KeySource {
     OutOfPlace(MaskedRows),
-    /// The keys are in the output buffer, and the job overwrites them. The field is `[row_count,
-    /// row_length]`.
+    /// The keys are in the output buffer, and the job overwrites them. The field is
+    /// `[row_count, row_length]`.
     InPlace([usize; 2]),
 }
 
-/// Rows of keys of equal length, with an optional mask. Key `j` of row `i` is element `i × pitch + (starts[i]
-/// + j) × stride` of the buffer, where `starts[i]` is 0 if there are no starts.
+/// Rows of keys of equal length, with an optional mask. Key `j` of row `i` is element
+/// `i × pitch + (starts[i] + j) × stride` of the buffer, where `starts[i]` is 0 if there are no starts.
 #[derive(Clone, Copy)]
 struct MaskedRows {
     buffer: Buffer,
