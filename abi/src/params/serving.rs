@@ -32,10 +32,12 @@ pub struct ServingParams {
 #[repr(C)]
 pub struct SplitRowExchange {
     /// Device address of the [counters](ServingPlan::counter_bytes) with which the blocks coordinate. They
-    /// must be zero, or unchanged since the previous divided launch.
+    /// must be zero, or exactly as the previous divided launch left them: each slab has two sets of counters,
+    /// and a launch can use one set while it clears the other for the next launch.
     pub counters: u64,
-    /// Number of slabs (one per split row) whose counters this launch clears for the next launch, which then
-    /// needs no memset. It is 0 if the counters are not reused.
+    /// Number of slabs (one per split row) whose counters persist between launches. The slabs' contents do
+    /// not persist. This launch clears these counters for the next launch, which then needs no memset. It is
+    /// 0 if the counters are not reused.
     pub persistent_slabs: u64,
     /// Device address of the slabs, aligned to 16 bytes.
     pub slabs: u64,
@@ -103,7 +105,9 @@ pub struct ServingPlan {
     pub rows_per_scan: u32,
     /// Rows with fewer keys than this are left to another launch. [`RowAssignment::ByBlockIndex`] ignores it.
     pub min_len: u32,
-    /// A row of up to this many keys is handled by a single block.
+    /// On the general path and in a divided launch, a row of up to this many keys is handled by a single
+    /// block. The fast path in a cluster ignores this field, and uses a single block if the row fits in that
+    /// block's registers.
     pub max_single_block_len: u32,
     /// A block keeps up to this many keys resident in shared memory, if they are contiguous. A block with
     /// more keys streams them.
@@ -122,7 +126,8 @@ pub struct ServingPlan {
     /// and the fast path puts both buffers after the candidates.
     pub streaming_warps: u32,
     /// Maximum number of candidates that the last block to finish a split row loads from the row's slab into
-    /// its slots; at most [`slot_capacity`](Self::slot_capacity).
+    /// its slots; at most [`slot_capacity`](Self::slot_capacity). The slab itself is larger: it has this many
+    /// entries, plus [`slab_capacity_per_part`](Self::slab_capacity_per_part) for each of the row's blocks.
     pub slab_capacity: u32,
     /// Number of entries that a split row's slab has for each of the row's blocks, in addition to
     /// `slab_capacity`; at least `k`. The *slab* is the region of the workspace that receives the row's
@@ -150,8 +155,8 @@ pub struct KeySamplePlan {
 
 impl KeySamplePlan {
     /// Returns the tolerance of the search for the bound: the search may settle for a sampled key that is up
-    /// to this many ranks worse than `rank`. With a smaller tolerance, most batches would have a row that
-    /// needs a second pass to find its bound.
+    /// to this many ranks worse than `rank`. With a smaller tolerance, most calls would have a row that needs
+    /// a second pass to find its bound.
     #[must_use]
     #[inline(always)]
     pub const fn rank_slack(rank: u32) -> u32 {
@@ -189,7 +194,7 @@ impl ServingPlan {
     #[must_use]
     #[inline(always)]
     pub const fn candidate_capacity(&self) -> u32 {
-        // Each ring holds two chunks, and so takes `2 * BYTES_PER_CHUNK / 8` slots.
+        // A ring holds two chunks and a slot has 8 bytes, so a ring takes `BYTES_PER_CHUNK / 4` slots.
         self.slot_capacity - self.streaming_warps * (Self::BYTES_PER_CHUNK / 4)
     }
 }

@@ -134,7 +134,8 @@ pub struct SelectionLaunch {
     /// The number of one segment's keys that a block is sized for. For gather with clusters and for the
     /// serving kernel, this is the segment length divided by the cluster width, even if the block does not
     /// store all of those keys. For the grid kernel, it is the capacity of the candidate buffer. For the
-    /// other kernels, it is the number of keys that a block can hold.
+    /// network kernel, it is the number of slots of one row. For the other kernels, it is the number of keys
+    /// of one segment that a block can hold.
     pub key_capacity: u32,
     /// The bytes of workspace that the kernel needs.
     pub workspace_bytes: u64,

@@ -8,6 +8,9 @@
 //! area, wait at a barrier, and then read the sums. Every barrier advances the group to the next area in a
 //! cycle. So while the blocks add to one area and read the previous one, the third can be cleared.
 //!
+//! The counters also let the blocks divide a buffer of the caller's among themselves. A *slot* is an offset
+//! into that buffer, which the group itself never accesses.
+//!
 //! At a barrier, each block increments the arrival counter and spins until all blocks have arrived. All
 //! blocks of the group must therefore be running at the same time, which the [`RollCall`] guarantees.
 
@@ -103,11 +106,14 @@ impl<const THREADS: u32, const BUCKETS: u32> GridGroup<THREADS, BUCKETS> {
     /// Returns the histogram to which the blocks add after they have passed `barrier_count` barriers.
     #[inline(always)]
     fn area_histogram(&self, barrier_count: u32) -> Global<u32> {
+        // Like the exchange region, an area has a header of `COUNTER_WORDS` words. An area's header holds its
+        // counters and its limits.
         self.exchange_area(barrier_count).slice(GridWorkspace::COUNTER_WORDS.into(), BUCKETS.into())
     }
 
-    /// Reserves `count` consecutive slots of bucket `bucket` for this block, and returns the first slot. The
-    /// blocks' ranges start at slot 0 and leave no gaps, but their order is unspecified.
+    /// Reserves `count` consecutive slots for this block in the caller's buffer for bucket `bucket`, and
+    /// returns the first slot. The blocks' ranges start at slot 0 and leave no gaps, but their order is
+    /// unspecified.
     ///
     /// Only one thread per block should call this for each bucket. The group must not sum its histograms
     /// before its next barrier, because the sums would use the same memory.
@@ -123,7 +129,8 @@ impl<const THREADS: u32, const BUCKETS: u32> GridGroup<THREADS, BUCKETS> {
     }
 
     /// Returns the value that `counter` had at the group's most recent barrier. Any thread may call this, but
-    /// only before the next barrier, because the counter's memory is then cleared for reuse.
+    /// only before the next barrier, because the group then moves on to another area. Once past that barrier,
+    /// the block of rank 0 may also clear this area for reuse, on entering the following `sync`.
     #[inline(always)]
     pub fn read_counter(&self, counter: GridCounter) -> u32 {
         self.exchange_area(self.barriers_passed.wrapping_sub(1)).load(counter as u64)
@@ -152,9 +159,9 @@ impl<const THREADS: u32, const BUCKETS: u32> GridGroup<THREADS, BUCKETS> {
         (load_u64(LIMITS_OFFSET), load_u64(LIMITS_OFFSET + 2))
     }
 
-    /// Reserves `count` consecutive slots for this block by adding to `counter`, and returns the first slot.
-    /// All threads get that result, but only the `count` of thread 0 is used. The group must have more than
-    /// one block, since a single block may have no exchange region.
+    /// Reserves `count` consecutive slots of the caller's buffer for this block by adding to `counter`, and
+    /// returns the first slot. All threads get that result, but only the `count` of thread 0 is used. The
+    /// group must have more than one block, since a single block may have no exchange region.
     ///
     /// # Safety
     ///

@@ -155,8 +155,9 @@ impl<'p, K: Key, const THREADS: u32> GlobalKeys<'p, K, THREADS> {
         }
     }
 
-    /// Returns the mask for `batch` that combines the [vector masks](batch_mask) from `mask_of_vector`.
-    /// Placeholder vectors past the end of the segment are never flagged.
+    /// Returns a mask of two words that has one bit for each key of `batch`. `mask_of_vector` returns the
+    /// bits for one vector's keys, and sets a bit to flag its key. The [`batch_mask`] module describes the
+    /// layout of the bits. Placeholder vectors past the end of the segment are never flagged.
     #[inline(always)]
     pub fn batch_mask(
         &self,
@@ -196,8 +197,9 @@ impl<'p, K: Key, const THREADS: u32> GlobalKeys<'p, K, THREADS> {
     }
 
     /// Prefetches `bytes` bytes of the segment's vectors into the L2 cache. The block of rank `r` starts at
-    /// byte `r × bytes`. `bytes` must be a multiple of 16. One thread per block should call this. It does
-    /// nothing if the segment is not contiguous.
+    /// byte `r × bytes`, so the group's blocks together prefetch the start of the segment. A block's range is
+    /// unrelated to the interleaved vectors that it later reads. `bytes` must be a multiple of 16. One thread
+    /// per block should call this. It does nothing if the segment is not contiguous.
     #[cfg(feature = "cluster")]
     #[inline(always)]
     pub fn prefetch(&self, bytes: u32) {

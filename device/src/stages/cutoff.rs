@@ -2,9 +2,9 @@
 
 use crate::primitives::ordered_key::OrderedKey;
 
-/// An inclusive threshold on items, which are ordered by ordered key and then by tie-break preference. It
-/// admits the items that are selected, or that are kept as candidates. It need not equal any item: it may lie
-/// between the last item that it admits and the next one.
+/// An inclusive threshold on items, which are ordered by ordered key and then by tie-break preference. For
+/// both, smaller is better. The cutoff admits the items that are selected, or that are kept as candidates. It
+/// need not equal any item: it may lie between the last item that it admits and the next one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cutoff<W> {
     /// The largest ordered key that the cutoff admits.

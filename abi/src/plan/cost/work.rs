@@ -136,7 +136,8 @@ pub(in crate::plan) struct BlockWork {
     pub bytes_in_flight: f64,
     /// The size of the block's key sample.
     pub sampled_keys: f64,
-    /// The keys that pass the bound, and that the block selects from.
+    /// The keys that pass the bound, and that the block selects from. The network kernel has no bound, and
+    /// its model uses this field for the expected work of a repeated sort.
     pub candidates: f64,
     /// The items that the block writes.
     pub items: f64,

@@ -15,8 +15,8 @@ use crate::policy::NetworkPolicy;
 const MAX_BLOCKS_PER_SM: u32 = 8;
 
 pub(super) fn launch(problem: &Problem) -> Option<SelectionLaunch> {
-    // The kernel supports no length or k in device memory. It sorts 32-bit words, which cannot hold 64-bit
-    // keys.
+    // The segment lengths and k must be known on the host. The kernel sorts 32-bit words, which cannot hold
+    // 64-bit keys.
     if !problem.are_sizes_known
         || problem.max_len() > NetworkPolicy::MAX_LEN
         || problem.key_width == KeyWidth::W64
@@ -48,6 +48,7 @@ pub(super) fn work(
     // A call that selects all keys without ordering them by key needs no sort. Otherwise there is one sort,
     // and another if the output is in index order.
     let sorts = if problem.is_copy_only() { 0 } else { 1 + u32::from(problem.is_sorted_by_index) };
+    // Apart from these sorts, the sort by key may have to be repeated.
     let repeat_probability =
         if sorts > 0 { second_sort_probability(rows, position_bits, problem) } else { 0.0 };
     // Approximates the probability that the sort by key must be repeated for at least one of `row_count`
@@ -62,7 +63,9 @@ pub(super) fn work(
         items: (block_rows * rows.items).into(),
         comparisons: expected_sorts * f64::from(bitonic_comparisons(block_slots, position_bits)),
         // This kernel has no candidates, so its model reuses the field for another quantity: the expected
-        // delay to the whole launch if any warp has to repeat its sort.
+        // delay to the whole launch if any warp has to repeat its sort. The delay is not a time, but a
+        // measure of work that the model scales: the block's slots times the number of merge phases in a
+        // sort, which is `position_bits`.
         candidates: probability_for_any(rows.count) * f64::from(block_slots * position_bits),
         ..BlockWork::default()
     };
@@ -70,12 +73,12 @@ pub(super) fn work(
     LaunchWork::new(Model::Network, block, load, rows, problem, limits)
 }
 
-/// Estimates the probability that the sort of a row by key must be repeated. The kernel overwrites the lowest
-/// `position_bits` bits of a 32-bit key with the key's position, and must sort again if that makes different
-/// keys equal. Integers are usually small and differ only in their low bits, so they nearly always need the
-/// second sort.
+/// Estimates the expected number of key collisions in a row, each of which forces the sort by key to be
+/// repeated. The kernel overwrites the lowest `position_bits` bits of a 32-bit key with the key's position,
+/// and must sort again if that makes different keys equal. Integers are usually small and differ only in
+/// their low bits, so their sort is nearly always repeated.
 ///
-/// The result approximates the expected number of such collisions, so it may exceed 1.
+/// A small result approximates the probability of a repeat. The result may exceed 1, so the caller clamps it.
 fn second_sort_probability(rows: UniformRows, position_bits: u32, problem: &Problem) -> f64 {
     /// The approximate number of distinct floats in the range of a typical row's keys.
     const FLOATS_IN_KEY_RANGE: f64 = (1 << 24) as f64;

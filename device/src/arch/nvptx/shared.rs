@@ -80,7 +80,8 @@ impl<T: Scalar> Shared<T> {
     }
 
     /// Returns the `len` elements that begin at element `start`. `start + len` must not exceed the array's
-    /// length.
+    /// length. The address wraps around, so a negative `start` in two's complement moves a slice back within
+    /// the array that it was taken from. The emulator rejects a negative `start`.
     #[inline(always)]
     pub fn slice(self, start: u32, len: u32) -> Self {
         Self { address: self.address(start), len, marker: PhantomData }

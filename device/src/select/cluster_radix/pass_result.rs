@@ -7,7 +7,8 @@
 pub(super) struct PassResult {
     /// The bucket that contains the k-th item.
     pub(super) bucket: u32,
-    /// The number of selected items in `bucket`.
+    /// The number of selected items in `bucket`. This is the k that the pass searched for, minus the number
+    /// of items in better buckets.
     pub(super) k: u32,
     pub(super) outcome: RadixPassOutcome,
 }
@@ -23,7 +24,9 @@ pub(super) enum CountedItems<W> {
         max_rankable: u32,
         /// The smallest key that this thread has read, as a value in the
         /// [total order](crate::primitives::ordered_key::KeyOrder::total_order), which is a cheaper form of
-        /// the ordered key.
+        /// the ordered key. It is not counted, and does not affect the outcome. The [merge](super::histogram)
+        /// of the histograms also reduces it over the group, which gives the lower end of the interval to
+        /// search.
         min_key: W,
     },
     /// The keys, or the candidates among them, which are counted in every pass except the one that finds the
@@ -36,16 +39,16 @@ pub(super) enum CountedItems<W> {
 }
 
 impl<W> CountedItems<W> {
-    /// Returns the outcome of a pass. The k-th item's bucket has `count` items, of which `k` are selected,
-    /// and `count_before` items precede it.
+    /// Returns the outcome of a pass. The bucket that the pass has found has `count` items, of which
+    /// `k_in_bucket` are selected, and `count_before` items precede it.
     #[inline(always)]
-    pub(super) fn outcome(&self, count_before: u32, count: u32, k: u32) -> RadixPassOutcome {
+    pub(super) fn outcome(&self, count_before: u32, count: u32, k_in_bucket: u32) -> RadixPassOutcome {
         match *self {
             Self::Delegates { max_rankable, .. } if count_before.wrapping_add(count) <= max_rankable => {
                 RadixPassOutcome::Rankable
             }
             Self::Delegates { .. } => RadixPassOutcome::NeedsAnotherPass,
-            Self::Keys { .. } if k == count => RadixPassOutcome::WholeBucketSelected,
+            Self::Keys { .. } if k_in_bucket == count => RadixPassOutcome::WholeBucketSelected,
             Self::Keys { max_rankable } if count <= max_rankable => RadixPassOutcome::Rankable,
             Self::Keys { .. } => RadixPassOutcome::NeedsAnotherPass,
         }
@@ -61,6 +64,10 @@ pub(super) enum RadixPassOutcome {
     Rankable,
     /// The bucket has too many items to rank, so another pass must subdivide it. If the bucket covers only
     /// one key value, however, the caller ends the search, and the scatter chooses among the ties.
+    ///
+    /// For delegates, this outcome means only that the bucket and all better buckets together have too many
+    /// to rank. The delegates are never counted again: the search for the bound uses the outcome only to
+    /// predict whether ranking is worth trying.
     NeedsAnotherPass,
 }
 

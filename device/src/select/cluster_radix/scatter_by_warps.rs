@@ -17,7 +17,7 @@ use crate::primitives::ordered_key::Key;
 /// # Safety
 ///
 /// All threads of the block must call this together. A barrier must have followed both the previous sweep and
-/// the last access to the block's offset counters. Chunks must be streamed, and
+/// the last access to the block's offset counters. `T::STREAMS_CHUNKS` must be true, and
 /// [`load::start`](super::load::start) must have run.
 #[inline(always)]
 pub(super) unsafe fn scatter_all<K: Key, T>(selected: SelectedItems<'_, '_, '_, K, T>, round: ScatterRound)
@@ -38,11 +38,11 @@ where
     let was_written_early = |key: K| {
         round == ScatterRound::RemainingItems && range.key_order.ordered(key) < early_write_limit.load(0)
     };
-    // `row` is a faster writer, which looks up the row's addresses only once. It exists if the output is
-    // unsorted, and consists of keys and 32-bit indices.
-    let row = if selected.destination.sorts_output() { None } else { segment.key_index_row() };
-    let row = row.map(|row| WarpRowWriter { row, len: k });
-    // In the early round, the `offset` of a key inside the interval is a slot of the candidate buffer.
+    // If the call writes keys and 32-bit indices and does not sort them, a faster writer can be used, which
+    // looks up the output row's addresses only once.
+    let output_row = if selected.destination.sorts_output() { None } else { segment.key_index_row() };
+    let row_writer = output_row.map(|row| WarpRowWriter { row, len: k });
+    // In the early round, the `offset` of a key inside the interval is its offset in the candidate buffer.
     let store = |offset: u32, index: u32, key: K, is_better: bool| {
         if round == ScatterRound::EarlyBetterKeys && !is_better {
             range.store_candidate(offset, index, key);
@@ -85,12 +85,12 @@ where
             (interval_counter, warp_totals >> 16)
         };
         let (first_better, first_in_interval) = claim_warp_offsets(state, counter, count);
-        // The loop below writes the better keys first, unless `row` writes them here and leaves only the keys
-        // inside the interval.
+        // If there is a `row_writer`, it writes the better keys, and the loop below writes only the keys
+        // inside the interval. Otherwise the loop writes both.
         let (mut remaining_mask, mut next_offset, mut is_better) = (better_mask, first_better, true);
-        if let Some(row) = row {
+        if let Some(row_writer) = row_writer {
             // SAFETY: the claimed offset and the count are warp-uniform.
-            unsafe { row.store(range, &tile, better_mask, first_better, warp_totals & 0xffff) };
+            unsafe { row_writer.store(range, &tile, better_mask, first_better, warp_totals & 0xffff) };
             (remaining_mask, next_offset, is_better) = (interval_mask, first_in_interval, false);
         }
         loop {

@@ -137,7 +137,7 @@ impl<'p, K: Key, T: RadixTuning> ChunkRange<'p, K, T> {
     ///
     /// # Safety
     ///
-    /// Chunks must be streamed, and the conditions of [`Self::for_each_tile`] apply.
+    /// `T::STREAMS_CHUNKS` must be true, and the conditions of [`Self::for_each_tile`] apply.
     #[inline(always)]
     unsafe fn for_each_streamed_tile(&self, scope: ChunkScope, visit: &mut impl FnMut(ThreadTile)) {
         self.stream_tiles::<false>(scope, visit);
@@ -149,7 +149,7 @@ impl<'p, K: Key, T: RadixTuning> ChunkRange<'p, K, T> {
     ///
     /// # Safety
     ///
-    /// Chunks must be streamed, and the conditions of [`Self::for_each_tile`] apply.
+    /// `T::STREAMS_CHUNKS` must be true, and the conditions of [`Self::for_each_tile`] apply.
     #[inline(always)]
     pub(super) unsafe fn for_each_streamed_tile_unrolled(
         &self,
@@ -164,7 +164,7 @@ impl<'p, K: Key, T: RadixTuning> ChunkRange<'p, K, T> {
     ///
     /// # Safety
     ///
-    /// Chunks must be streamed, and the conditions of [`Self::for_each_tile`] apply.
+    /// `T::STREAMS_CHUNKS` must be true, and the conditions of [`Self::for_each_tile`] apply.
     #[inline(always)]
     unsafe fn stream_tiles<const UNROLLED: bool>(
         &self,
@@ -218,7 +218,7 @@ impl<'p, K: Key, T: RadixTuning> ChunkRange<'p, K, T> {
     ///
     /// # Safety
     ///
-    /// Chunks must be streamed, and the conditions of [`Self::for_each_tile`] apply.
+    /// `T::STREAMS_CHUNKS` must be true, and the conditions of [`Self::for_each_tile`] apply.
     #[inline(always)]
     pub(super) unsafe fn for_each_streamed_tile_by_warp(&self, visit: &mut impl FnMut(ThreadTile)) {
         let keys_per_vector = const { K::PER_VEC16 as u32 };
@@ -269,7 +269,7 @@ impl<'p, K: Key, T: RadixTuning> ChunkRange<'p, K, T> {
     ///
     /// # Safety
     ///
-    /// Chunks must be streamed, and the conditions of [`Self::for_each_tile`] apply.
+    /// `T::STREAMS_CHUNKS` must be true, and the conditions of [`Self::for_each_tile`] apply.
     #[inline(always)]
     unsafe fn for_each_chunk(&self, scope: ChunkScope, mut visit: impl FnMut(StagedChunk)) {
         let chunk_keys = const { RadixSharedMemory::<K, T>::CHUNK_KEYS };

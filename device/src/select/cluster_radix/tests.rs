@@ -74,7 +74,8 @@ fn launch_step<T: RadixTuning + 'static>(
     seed: u64,
     step: impl Fn(StepContext<'_, T>) + 'static,
 ) -> Vec<u32> {
-    // The ring has mbarriers for at most `pipeline_stages` stages.
+    // A streaming kernel reuses its stages (see `SHAPES`) as a ring buffer, which has mbarriers for at most
+    // `pipeline_stages` stages.
     let stages = if T::STREAMS_CHUNKS { stages.min(T::POLICY.pipeline_stages) } else { stages };
     let bytes: Vec<u8> = keys.iter().flat_map(|key| key.to_le_bytes()).collect();
     let mut global = Global::new();
@@ -169,8 +170,9 @@ fn random_keys(seed: u64, len: u32, limit: u32) -> Vec<u32> {
         .collect()
 }
 
-/// The launch shapes to test, as `[cluster width, stages]`. They cover one block and several blocks, and
-/// range from all keys being resident to few being resident.
+/// The launch shapes to test, as `[cluster width, stages]`. A *stage* is a buffer in shared memory for one
+/// chunk of keys, and the keys that stay in the stages are *resident*. The shapes cover one block and several
+/// blocks, and range from all keys being resident to few being resident.
 const SHAPES: [[u32; 2]; 5] = [[1, 20], [1, 2], [2, 1], [3, 3], [16, 1]];
 
 /// Waits until all resident keys have been loaded. In the real kernel, `bound::find` does this.
@@ -182,8 +184,8 @@ fn wait_for_resident_keys<T: RadixTuning>(range: &ChunkRange<'_, u32, T>) {
     }
 }
 
-/// Checks that each of several sweeps visits every key exactly once and with the right index, in both
-/// directions of the ring.
+/// Checks that each of several sweeps visits every key exactly once and with the right index. Consecutive
+/// sweeps through the [ring](super::ring) can visit the chunks in opposite directions, so this covers both.
 fn check_sweeps_visit_every_key<T: RadixTuning + 'static>() {
     for (seed, shape) in (0..20).zip(SHAPES.into_iter().cycle()) {
         let keys = random_keys(seed, 700 + seed as u32 * 7, u32::MAX);
@@ -206,7 +208,7 @@ fn check_sweeps_visit_every_key<T: RadixTuning + 'static>() {
                 // SAFETY: all threads of the block are here.
                 unsafe { block::sync() };
             }
-            // SAFETY: all threads of the group are here. No block exits while its copies are in flight.
+            // SAFETY: all threads of the group are here, and this is their first group barrier.
             unsafe { finish_start_barrier(&group) };
         });
         let expected: Vec<_> =
@@ -306,6 +308,8 @@ fn check_bound_and_buffer<T: RadixTuning + 'static>() {
         let mut sorted = keys.clone();
         sorted.sort_unstable();
         let kth = sorted[k as usize - 1];
+        // No key may be below `min`, unless the bound comes from the resident keys alone: the other keys were
+        // then not read, and may be smaller.
         assert!(
             kth <= max && selected_count == k && (is_from_resident || min <= sorted[0]),
             "{shape:?}, seed {seed}"
@@ -366,9 +370,9 @@ fn radix_pass_and_scatter_select_the_k_smallest_keys() {
                         HistogramMerge::PushAfterStart,
                     )
                 };
-                let PassResult { bucket, k, outcome } = result;
-                log.add((bucket, k, outcome == RadixPassOutcome::WholeBucketSelected));
-                let interval = KeyInterval { min: bucket, max: bucket, k };
+                let PassResult { bucket, k: k_in_bucket, outcome } = result;
+                log.add((bucket, k_in_bucket, outcome == RadixPassOutcome::WholeBucketSelected));
+                let interval = KeyInterval { min: bucket, max: bucket, k: k_in_bucket };
                 let destination = Destination::new(params, range.memory, k);
                 // SAFETY: all threads of the group are here, after the pass that found the boundary.
                 unsafe {

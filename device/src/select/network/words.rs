@@ -91,7 +91,8 @@ impl LaneWords {
             }
         }
         // The order is certain if each selected key ends a run, because no later key can then appear equal to
-        // it. A row's last key is exempt, since no key follows it.
+        // it. The key that is sorted last in its row has no later key, so the `min` leaves it out of the
+        // check.
         let selected_slots =
             self.mask_positions_below(tile.selected_per_row.min(tile.row_len.saturating_sub(1)));
         let slots_to_check =
@@ -131,7 +132,8 @@ impl LaneWords {
     /// of their row. They are ordered by index if `by_index` is true, and otherwise by key and then by index.
     ///
     /// If the rows were loaded in reverse, the positions are inverted, so that they ascend with the index.
-    /// Returns the mask with which they have been XORed, which is 0 otherwise.
+    /// Returns the mask with which the positions have been XORed: `position_mask` for reversed rows, and 0
+    /// for others.
     #[inline(always)]
     pub(super) fn rekey_for_output_order<K: Key<Ordered = u32>>(
         &mut self,

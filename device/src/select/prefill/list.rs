@@ -33,6 +33,8 @@ pub(super) unsafe fn build_from_bitmap<K: Key, const THREADS: u32>(row: &Prefill
             + thread_selected_count,
         0,
     );
+    // `row.start` and `row.end` are positions, which count from the aligned vector that holds the row's first
+    // key. `row.end` exceeds the row's length by less than a vector, which is close enough here.
     let is_dense = DENSE_SELECTION_RATIO * row.k > row.end;
     for chunk in row.thread_chunks().rev() {
         let bits = memory.bitmap.load(chunk);
@@ -64,8 +66,9 @@ fn prepend_full_chunk(cursor: &mut Shared<u16>, first_index: u32) {
         // The slot is negative, in two's complement, because the cursor has not moved yet.
         cursor.store(bit.wrapping_sub(CHUNK_KEYS), (first_index + bit) as u16);
     }
-    // Move the cursor only after the loop. If it moves before the loop, ptxas can give a store a wrong
-    // address.
+    // Move the cursor only after the loop. If it moves before the loop, a bug in ptxas 12.9 and 13.0 can give
+    // a store a wrong address; see `docs/drivers.md`. The start is again negative, which moves the cursor
+    // back because addresses wrap around.
     *cursor = cursor.slice(CHUNK_KEYS.wrapping_neg(), CHUNK_KEYS);
 }
 

@@ -87,8 +87,8 @@ pub unsafe fn run_tile<K: Key, const ITEMS: usize, const LANES: u32>(params: &Ke
 #[inline(always)]
 pub unsafe fn run_by_length<K: Key, const WARPS: u32>(params: &KernelParams) {
     let segment_index = (thread::block_index() * WARPS + thread::warp_index()).min(params.num_segments - 1);
-    // `without_window` gives the segment's full length, including any keys at its ends that an option forces
-    // into the result.
+    // A call can force the first and last few keys of a segment into the result. The keys between them are
+    // the segment's *window*. The choice here depends on the full length, which `without_window` gives.
     match Segment::<K>::without_window(params, segment_index.into()).len() {
         ..=256 => run::<K, 8, WARPS>(params),
         257..=1024 => run::<K, 32, WARPS>(params),
@@ -171,8 +171,8 @@ unsafe fn select<K: Key, const ITEMS: usize>(
         if candidate_count <= candidates.capacity {
             return candidates.write_best(&segment, key_order, candidate_count, k, bound);
         }
-        // There is no usable bound, and the segment is too long for the buffer, so select from the keys in
-        // registers.
+        // The bound is too loose to filter with, and the segment is too long for the buffer, so select from
+        // the keys in registers. The k-th key still passes `bound`, so the bisection can start from it.
         let store = |offset, index, ordered| {
             if is_sorted {
                 sort_items.set(offset, ordered, index)

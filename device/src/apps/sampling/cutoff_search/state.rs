@@ -105,6 +105,8 @@ impl CutoffState {
         self.0.get_mut().store(Self::SKIPPED_TIES_WORD, count.into());
     }
 
+    /// Returns the number of ties before the cutoff token. The search skips over them, but the sampler keeps
+    /// them.
     #[inline(always)]
     pub(super) fn skipped_ties(&self) -> u32 {
         self.0.get().load(Self::SKIPPED_TIES_WORD) as u32

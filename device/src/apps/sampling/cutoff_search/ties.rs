@@ -29,15 +29,17 @@ pub(super) unsafe fn find_cutoff_among_ties<K: Scalar>(
 ) {
     let tie_weight = || SamplingRule::weight_to_fixed(row.weight_after_min_p(logit));
     if is_control_thread() {
-        // Compute how many ties fit within the limit. The row length is an upper bound on that number, and
-        // `opaque` keeps the compiler from holding values derived from it in registers.
+        // Compute how many ties fit within the limit. These are kept, and the search skips over them to reach
+        // the cutoff token. `max_ties_within_limit` needs an upper bound on its result, for which the row
+        // length serves. `opaque` keeps the compiler from holding values derived from the length in
+        // registers.
         let (tie_weight, length) = (tie_weight(), opaque(row.logits.length()));
         state.set_skipped_ties(state.sums_before().max_ties_within_limit(state.limit(), tie_weight, length));
     }
     let token = find_tied_token(row, logit, state, slot);
     if is_control_thread() {
-        let (tie_weight, skipped) = (tie_weight(), state.skipped_ties());
-        let before = state.sums_before().plus(TokenSums::for_ties(skipped, tie_weight));
+        let (tie_weight, ties_before) = (tie_weight(), state.skipped_ties());
+        let before = state.sums_before().plus(TokenSums::for_ties(ties_before, tie_weight));
         state.set_cutoff(SamplingRule::sort_key(logit, token), tie_weight, before.fixed_weight);
     }
     block::sync();
@@ -75,7 +77,8 @@ unsafe fn find_tied_token<K: Scalar>(
     row.logits.visit_tiles_in_order(
         start..if has_token { start + tokens_per_warp } else { start },
         |tile, first_token| {
-            // A lane's first token is its lane index plus a multiple of 32.
+            // `first_token % WARP_SIZE` is the lane index, because a lane's first token is its lane index
+            // plus a multiple of 32.
             let lower_lanes = (1 << (first_token % WARP_SIZE)) - 1;
             for (item, &token_logit) in (0..).zip(&tile) {
                 let tied_lanes = warp::ballot(FULL_MASK, token_logit == logit);

@@ -30,8 +30,10 @@ use cluster_topk_abi::policy::{BlockMemory, SelectMemory};
 /// *items*: item `i` of thread `t` is key `THREADS × i + t` of the segment.
 ///
 /// Each thread divides its `ITEMS` keys into `GROUPS` groups: item `i` belongs to group `i % GROUPS`. The
-/// best key of a group is its *delegate*. `HAS_WHOLE_SM` says whether the block has all the shared memory of
-/// an SM to itself. No kernel sets it.
+/// best key of a group is its *delegate*.
+///
+/// `HAS_WHOLE_SM` is for a block that has all the shared memory of an SM to itself, and so can stage all of
+/// its keys. It is false in every kernel, so the branches for `true` are unused.
 pub(in crate::select) struct BlockTile<
     W,
     const ITEMS: usize,
@@ -92,6 +94,7 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         bound: &BlockBound<W>,
         min_padding: W,
     ) -> Option<StagedKeys<W, ITEMS, THREADS>> {
+        // This labels a step of the kernel for profiling. It is unrelated to the gather algorithm.
         begin_stage!("gather");
         let memory = const { Self::memory_layout() };
         if const { Self::memory_layout().staged_keys_per_thread == 0 }
@@ -117,25 +120,33 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
     /// whether the whole block could select from them instead, which is faster for large k.
     pub(in crate::select) const fn max_k_for_warp(block_can_select: bool) -> u32 {
         // Measured on 8,192 segments of 16,384 keys, with 64 keys per thread: k = 128 takes 203 µs if one
-        // warp selects, but k = 130 takes only 170 µs if the whole block selects.
+        // warp selects, but k = 130 takes only 170 µs if the whole block selects. So with that many keys per
+        // thread, the block should take over before k reaches `MAX_WARP_K`, which is 128. These times do not
+        // show where the two break even; the limit is set to half of `MAX_WARP_K`. No kernel currently has 64
+        // keys per thread, so they all use `MAX_WARP_K`.
         if ITEMS >= 64 && block_can_select { 64 } else { MAX_WARP_K }
     }
 
-    /// The maximum number of candidates that a single warp selects from. The limit is lower in the kernels
-    /// for calls with few segments, which have many threads and few keys per thread. In those kernels, the
-    /// whole block finishes its radix passes sooner than one warp could select from many candidates.
+    /// The maximum number of candidates that a single warp selects from. The limit is lower if a thread has
+    /// fewer than 32 keys, and the block has more than 8 times as many threads as a thread has keys. These
+    /// thresholds single out the kernels for calls with few segments. In those kernels, the whole block
+    /// finishes its radix passes sooner than one warp could select from many candidates.
     const MAX_WARP_CANDIDATES: u32 =
         if ITEMS >= 32 || ITEMS as u32 * 8 >= THREADS { MAX_CANDIDATES } else { MAX_FEW_CANDIDATES };
 
     /// The maximum number of candidates that the whole block selects from. The candidate buffer overlays the
     /// block's usual histogram, so selecting from it needs a second histogram, in the staging area.
     ///
-    /// The value is 0, which disables this path, in the kernels for short segments, in kernels whose staging
-    /// area is too small for the second histogram, and in kernels that would spill registers.
+    /// The value is 0, which disables this path, if the staging area is too small for the second histogram
+    /// (`has_space`), or if `ITEMS` is below a minimum that depends on the key width. No kernel currently
+    /// reaches the minimum for 64-bit keys. The minimums exclude both the kernels for short segments and the
+    /// kernels that would spill registers.
     pub(in crate::select) const MAX_BLOCK_CANDIDATES: u32 = {
         let memory = Self::memory_layout();
         // The staging area must hold the second histogram, followed by either a `BoundaryBucket` or the list
-        // for sorting the candidates. `memory.bytes(0)` is the end of the staging area.
+        // for sorting the candidates. `memory.bytes(0)` is the end of the staging area. `BUCKETS / 2` is the
+        // larger of the two capacities below, `BUCKETS * 4 / 8`. `list_bytes(0)` is the size of the shortest
+        // list, which still has `MAX_RANKED_CANDIDATES` spare entries.
         let has_space = memory.candidate_pass_memory().list + memory.list_bytes(BUCKETS / 2)
             <= memory.bytes(0)
             && BoundaryBucket::<W>::BYTES <= memory.list_bytes(0);

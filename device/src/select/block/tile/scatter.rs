@@ -78,8 +78,9 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
             });
         } else {
             in_interval_or_better = ItemSet::matching(&self.ordered_keys, |ordered| ordered <= interval.max);
-            // If all k selected keys are in the interval, none is better. That happens when many keys equal
-            // the best key.
+            // `interval.k` is the number of keys to select from the interval. If that is all `k` of the
+            // selected keys, none is better than the interval. That happens when many keys equal the best
+            // key.
             if interval.k < k {
                 better = ItemSet::matching(&self.ordered_keys, |ordered| ordered < interval.min);
             }
@@ -91,56 +92,60 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         }
     }
 
-    /// Chooses among the block's ties, of which `k` are needed, and returns the ties that this thread keeps.
-    /// If the call does not care which ties are selected, the block may keep more than `k`.
+    /// Chooses `needed_ties` of the block's ties, and returns the ties that this thread keeps. If the call
+    /// does not care which ties are selected, the block may keep more than `needed_ties`.
     ///
     /// # Safety
     ///
-    /// All threads of the block must call this function together, with the same `k` and `flags`, and each
-    /// with its own ties. They must call it after the barrier that ends the search. The block must have at
-    /// least `k` ties in total.
+    /// All threads of the block must call this function together, with the same `needed_ties` and `flags`,
+    /// and each with its own ties. They must call it after the barrier that ends the search. The block must
+    /// have at least `needed_ties` ties in total.
     #[inline(always)]
-    unsafe fn choose_ties(tied: ItemSet, k: u32, flags: Flags) -> ItemSet {
+    unsafe fn choose_ties(tied: ItemSet, needed_ties: u32, flags: Flags) -> ItemSet {
         if TiePreference::matters(flags) {
             // `preferred_ties` uses only the direction of the preference, so the tile's capacity can stand in
             // for the segment's length.
-            Self::preferred_ties(tied, k, TiePreference::from_flags(flags, const { ITEMS as u32 * THREADS }))
+            Self::preferred_ties(
+                tied,
+                needed_ties,
+                TiePreference::from_flags(flags, const { ITEMS as u32 * THREADS }),
+            )
         } else {
-            Self::spread_ties(tied, k)
+            Self::spread_ties(tied, needed_ties)
         }
     }
 
-    /// Limits the number of ties that this thread keeps to about `1.25 × k / THREADS`, where `k` is the
-    /// number of ties that the block needs. If some warp would then keep fewer than `k` divided by the number
-    /// of warps, all threads keep all of their ties instead.
+    /// Limits the number of ties that this thread keeps to about `1.25 × needed_ties / THREADS`. The block
+    /// must still keep at least `needed_ties` in total, which is certain if each warp keeps an equal share of
+    /// that number. If some warp would keep fewer, all threads keep all of their ties instead.
     ///
     /// The limit balances the work of [`scatter`](Self::scatter). Without the limit, the first threads would
     /// store all of their ties one after another while the other threads wait.
     ///
     /// # Safety
     ///
-    /// All threads of the block must call this function together, with the same `k`.
+    /// All threads of the block must call this function together, with the same `needed_ties`.
     #[inline(always)]
-    unsafe fn spread_ties(tied: ItemSet, k: u32) -> ItemSet {
+    unsafe fn spread_ties(tied: ItemSet, needed_ties: u32) -> ItemSet {
         // Keep somewhat more than the average, because some threads have fewer ties.
-        let max_per_thread = (k + k / 4) / THREADS + 1;
+        let max_per_thread = (needed_ties + needed_ties / 4) / THREADS + 1;
         // SAFETY: all threads of the block are here, so all lanes of the warp are.
         let warp_total = unsafe { warp::reduce_add(warp::FULL_MASK, tied.count().min(max_per_thread)) };
-        if block::sync_all(warp_total * const { warps_per_block(THREADS) } >= k) {
+        if block::sync_all(warp_total * const { warps_per_block(THREADS) } >= needed_ties) {
             tied.take(max_per_thread)
         } else {
             tied
         }
     }
 
-    /// Returns those of this thread's `tied` items that are among the block's first `k` ties, in the order of
-    /// the [tie-break preference](crate::primitives::ties).
+    /// Returns those of this thread's `tied` items that are among the block's first `needed_ties` ties, in
+    /// the order of the [tie-break preference](crate::primitives::ties).
     ///
     /// # Safety
     ///
     /// The conditions of [`choose_ties`](Self::choose_ties) apply.
     #[inline(always)]
-    unsafe fn preferred_ties(tied: ItemSet, k: u32, preference: TiePreference) -> ItemSet {
+    unsafe fn preferred_ties(tied: ItemSet, needed_ties: u32, preference: TiePreference) -> ItemSet {
         const { assert!(ITEMS as u32 * warps_per_block(THREADS) <= BUCKETS) };
         let prefers_larger = preference.is_reversed();
         // For each `i`, the items `i` of a warp's 32 lanes form a *run* of 32 consecutive keys. The histogram
@@ -169,18 +174,20 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
         }
         block::sync();
         // SAFETY: the barrier above completes the histogram.
-        let bucket = unsafe { find_bucket::<THREADS, BUCKETS>(histogram, scratch, k) };
-        // This run holds the `k`-th tie, which is the last one to be selected. Reversing the order twice
-        // restores it, so `in_preferred_order` also converts a bucket back to its run.
+        let bucket = unsafe { find_bucket::<THREADS, BUCKETS>(histogram, scratch, needed_ties) };
+        // This run holds the last tie to be selected. Reversing the order twice restores it, so
+        // `in_preferred_order` also converts a bucket back to its run.
         let run = in_preferred_order(bucket.index);
         let (item, owner_warp) =
             (run / const { warps_per_block(THREADS) }, run % const { warps_per_block(THREADS) });
         let is_tied = owner_warp == thread::warp_index() && tied.contains(item);
         let tied_lanes = warp::ballot(warp::FULL_MASK, is_tied);
-        // `preferred_lanes` are the lanes whose tie would be selected before this lane's tie.
+        // `preferred_lanes` are the lanes that come before this lane in tie-break order, so the left side is
+        // the rank of this lane's tie in the run, counted from 1. The right side is the number of ties that
+        // the run must supply.
         if is_tied
             && (tied_lanes & preference.preferred_lanes()).count_ones() + 1
-                == k.wrapping_sub(bucket.count_before)
+                == needed_ties.wrapping_sub(bucket.count_before)
         {
             // This thread holds the last selected tie. The counts are no longer needed, so the histogram's
             // first word can carry that tie's index to the other threads.

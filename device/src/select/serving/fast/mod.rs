@@ -17,6 +17,9 @@
 //! * An *item value* is the key as a `u32` for which smaller is better. It is used for [ranking](super::rank)
 //!   and sorting.
 //!
+//! An item value differs from the general path's ordered key in that it always derives from an `f32`,
+//! whatever the call's key type.
+//!
 //! A row is read in aligned vectors of 16 bytes, so its first vector may start with a *head* of keys that do
 //! not belong to the row. A key's *position* counts the head, and its *index* does not.
 

@@ -28,12 +28,14 @@ const CANDIDATE_BUCKETS: u32 = WARP_SIZE * WARP_SIZE;
 pub(super) struct FirstPassOutcome(u32);
 
 impl FirstPassOutcome {
-    /// The splitter has few enough keys for the leader to rank them.
+    /// The splitter has few enough keys for the leader to rank them. With a `selected_count` of 0, this
+    /// outcome means that nothing is selected: either no key can be, or the blocks have used different bounds
+    /// in the last attempt.
     pub(super) const READY_TO_RANK: Self = Self(0);
     /// The search needs more passes over the candidates.
     const NEEDS_MORE_PASSES: Self = Self(1);
     /// There are too few candidates or too many for the slots, or the blocks have used different bounds. The
-    /// row must be sampled and streamed again.
+    /// row must be sampled and streamed again. The last attempt never has this outcome.
     pub(super) const RETRY_WITH_NEW_BOUND: Self = Self(2);
     /// No attempts at sampling a bound are left. The search starts over without a bound, and rereads all keys
     /// from global memory in each pass.
@@ -47,7 +49,8 @@ pub(super) struct FirstPassResult {
     pub(super) splitter: GeneralSplitter,
     /// The number of candidates in this block's slots.
     pub(super) candidate_count: u32,
-    /// The number of items that are selected from the row. It is less than `k` if too few keys are present.
+    /// The number of items that are selected from the row. It is less than `k` if a mask or the skipping of
+    /// −∞ leaves fewer than `k` keys to select from.
     pub(super) selected_count: u32,
 }
 
@@ -65,7 +68,9 @@ impl CandidateHistogram {
     }
 
     /// Counts a candidate. A key that is better than the buckets' range goes into the first bucket, and a key
-    /// that is worse is ignored.
+    /// that is worse is not counted. A worse candidate can exist if the bound lets every key pass, because
+    /// the range is then only an estimate. It is still stored, and later passes search it if no bucket holds
+    /// the k-th key.
     #[inline(always)]
     pub(super) fn add(self, ordered: u32) {
         let (min_key, max_key) = self.buckets.range();
@@ -136,7 +141,8 @@ impl<K: Key, const THREADS: u32, const IN_CLUSTER: bool> GeneralRow<'_, K, THREA
         buckets: &mut SharedCell<GeneralBuckets>,
         exchange: &mut GroupExchange,
     ) {
-        // The `true` gives the buckets a gap, which puts all keys near zero into one bucket.
+        // The `true` makes all keys near zero share one bucket, so that tiny magnitudes do not take up most
+        // of the buckets. `GeneralBuckets` calls that range of keys its *gap*.
         buckets.store(GeneralBuckets::new(min_key, max_key, &self.params.order, true, CANDIDATE_BUCKETS));
         self.group.publish([min_key, max_key, admits_all.into(), 0], exchange);
     }

@@ -5,7 +5,8 @@
 //! buffers. The buffers are stored after the candidates, one in each half of the slot region.
 //!
 //! The bound is a [`Cutoff`]: an ordered key, and the largest preference that passes among the keys that
-//! equal it. In this module, those keys are the *ties*, whether or not they equal the k-th key.
+//! equal it. For both, smaller is better. In this module, those keys are the *ties*, whether or not they
+//! equal the k-th key.
 
 use super::super::keys::{VECTORS_PER_BATCH, for_each_set_bit};
 use super::super::memory::{PieceLayout, RecoveryState};

@@ -59,8 +59,9 @@ pub(in super::super) struct RecoveryState {
     /// The row's bound. Each block that needs no recovery writes all of its keys that pass this bound to the
     /// row's [slab](super::super::split) in the workspace.
     pub(in super::super) cutoff: Cutoff<u32>,
-    /// Whether the best key that fails the cutoff is a plateau, a key that occurs many times. If there are
-    /// fewer than `k` candidates, keys from the plateau make up the difference.
+    /// Whether the cutoff is just better than a *plateau*, a key that occurs many times, so that the plateau
+    /// is the best key that fails the cutoff. "Above" means better, which is a smaller ordered key. If there
+    /// are fewer than `k` candidates, keys from the plateau make up the difference.
     pub(in super::super) is_above_plateau: bool,
     pub(in super::super) pieces: PieceLayout,
 }
@@ -75,8 +76,9 @@ pub(in super::super) struct PieceLayout {
     /// The index after the last key of the pieces. The block of rank 0 also reads any keys outside the
     /// pieces.
     pub(in super::super) end_index: u32,
-    /// A piece has `1 << piece_shift` keys: either 32, which is one per lane, or a whole number of
-    /// [chunks](super::super::ring).
+    /// A piece has `1 << piece_shift` keys. If the row is read in vectors, that is the number of keys in one
+    /// [chunk](super::super::ring) on the general path, and in several chunks on the fast path. Otherwise it
+    /// is 32, which is one key per lane.
     pub(in super::super) piece_shift: u32,
     /// The number of rounds after which the [assignment](super::super::split::piece_in_round) of pieces to
     /// blocks repeats, or `u32::MAX` if it never does.

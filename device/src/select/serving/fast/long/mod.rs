@@ -15,8 +15,10 @@
 //!     the leader gathers all items and sorts them              gather
 //! ```
 //!
-//! There are four special cases:
+//! There are five special cases:
 //!
+//! * If a split row's sample is *correlated*, the bound is also retried, even if it is usable. A sample is
+//!   correlated if adjacent keys are so similar that it says less about the row than its size suggests.
 //! * If the sample was misleading, the row is streamed again with a better bound.
 //! * If the splitter has too many keys to rank, they are counted again in [finer](narrow) buckets.
 //! * If the bound falls on a [`plateau`], the tied keys are not kept as candidates, but are searched for
@@ -35,11 +37,11 @@
 //! | plateau | a value that so many keys share that they would not fit in the slots |
 //! | split row | a row that is shared by several blocks that are not a cluster |
 //! | slab | the part of the workspace in which the blocks of a split row collect their candidates |
-//! | head | the keys before the row's first key in its first aligned 16-byte vector |
+//! | head | the keys that precede the row in its first aligned 16-byte vector; not part of the row |
 //! | position | a key's index plus the length of the head |
 //! | page entry | the entry of the call's page table through which an output index is translated |
 //! | normalised key | the key as an `f32`, negated if necessary so that larger is better |
-//! | item value | the key as a `u32` for which smaller is better, used for ranking |
+//! | fallback flag | a word in shared memory that a block sets if it finds a NaN or has no usable bound |
 
 mod any_order;
 mod ascending;
@@ -58,7 +60,7 @@ mod stream;
 use super::super::IS_ASCENDING;
 use super::super::group::ServingGroup;
 use super::super::memory::ServingBlockMemory;
-use super::super::split::CandidateCounts;
+use super::super::split::CandidateCounts; // The trait that provides `counts.clear`.
 use super::JobOutcome;
 use super::row::FastRow;
 use crate::arch::parameter::Parameter;
@@ -160,8 +162,9 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool, 
             _ if !IS_DIVIDED => JobOutcome::USE_GENERAL_PATH,
             PassOutcome::LEFT_TO_LAST_BLOCK => JobOutcome::DONE,
             PassOutcome::RECOVER_PART => JobOutcome::RECOVER_PART,
-            // `find_splitter` resets `reader` in the last block of a split row, so ask the job whether the
-            // row is split.
+            // The remaining outcome is `USE_GENERAL_PATH`. For a split row, it means that the general path
+            // must select from the slab. `find_splitter` resets `reader` in the last block of a split row, so
+            // ask the job whether the row is split.
             _ if block_memory.jobs.current.load().reader.block_count > 1 => JobOutcome::RECOVER_SLAB,
             _ => JobOutcome::USE_GENERAL_PATH,
         };
@@ -174,6 +177,7 @@ pub(super) unsafe fn select<K: Key, const THREADS: u32, const IN_CLUSTER: bool, 
         long_row.write_in_any_order(splitter, memory);
     }
     if long_row.group().rank == 0 {
+        // Fewer than `k` items are selected if the call skips −∞ and too few other keys remain.
         long_row.row.output().finish_row(fast_params.k - splitter.missing_items());
     }
     JobOutcome::DONE

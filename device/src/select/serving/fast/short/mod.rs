@@ -18,12 +18,12 @@
 //! | better keys | the keys in the buckets before the splitter, all of which are selected |
 //! | winners | the keys in the splitter that are selected |
 //! | plateau | a key that has too many ties to rank |
-//! | head | the keys before the row's first key in its first aligned 16-byte vector |
+//! | head | the keys that precede the row in its first aligned 16-byte vector; not part of the row |
 //! | position | a key's index plus the length of the head |
 //! | key mask | a bitmask with two bits for each of a thread's 16 keys; see [`tile`] |
 //! | page entry | the entry of the call's page table through which an output index is translated |
 //! | normalised key | the key as an `f32`, negated if necessary so that larger is better |
-//! | item value | the key as a `u32` for which smaller is better, used for ranking |
+//! | item value | the normalised key's bits, mapped to a `u32` for ranking; smaller is better |
 
 mod any_order;
 mod ascending;
