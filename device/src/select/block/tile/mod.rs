@@ -128,9 +128,10 @@ impl<W: OrderedKey, const ITEMS: usize, const GROUPS: usize, const THREADS: u32,
     }
 
     /// The maximum number of candidates that a single warp selects from. The limit is lower if a thread has
-    /// fewer than 32 keys, and the block has more than 8 times as many threads as a thread has keys. These
-    /// thresholds single out the kernels for calls with few segments. In those kernels, the whole block
-    /// finishes its radix passes sooner than one warp could select from many candidates.
+    /// fewer than 32 keys, and the block has more than 8 times as many threads as a thread has keys. That
+    /// applies to the kernels for calls with few segments, and to the kernel with the smallest tile. In those
+    /// kernels, the whole block finishes its radix passes sooner than one warp could select from many
+    /// candidates.
     const MAX_WARP_CANDIDATES: u32 =
         if ITEMS >= 32 || ITEMS as u32 * 8 >= THREADS { MAX_CANDIDATES } else { MAX_FEW_CANDIDATES };
 
