@@ -84,8 +84,8 @@ fn select_typed<K: Key + CudaDType + DeviceRepr>(
     let (mut values, mut indices) = allocate_outputs::<K>(call, device)?;
     let (values_len, indices_len) = (values.len(), indices.len());
     {
-        // cudarc records each access to a buffer on candle's stream when the access's guard is dropped. The
-        // guards live until the end of this block, so that happens after the call.
+        // When a guard is dropped, cudarc can record an event on candle's stream that marks the end of the
+        // access to its buffer. The guards live until the end of this block, so the events follow the call.
         let (keys_address, _keys_guard) = keys.device_ptr(candle_stream);
         let (values_address, _values_guard) = values.device_ptr_mut(candle_stream);
         let (indices_address, _indices_guard) = indices.device_ptr_mut(candle_stream);
@@ -119,8 +119,14 @@ fn select_typed<K: Key + CudaDType + DeviceRepr>(
             Some(workspace) => request().workspace(workspace).run(&env)?,
         }
     }
+    let is_variable = false;
     let tensor = |storage| {
-        Tensor::from_storage(Storage::Cuda(storage), call.output_shape.clone(), BackpropOp::none(), false)
+        Tensor::from_storage(
+            Storage::Cuda(storage),
+            call.output_shape.clone(),
+            BackpropOp::none(),
+            is_variable,
+        )
     };
     Ok((
         tensor(CudaStorage::wrap_cuda_slice(values, device.clone())),
@@ -149,7 +155,8 @@ pub(crate) fn sample<K: Logit + DeviceRepr>(
     // SAFETY: the call writes every element, and nothing reads the buffer before that.
     let mut tokens = unsafe { device.alloc::<u32>(rows) }?;
     {
-        // The guards live until the end of this block, so that cudarc records the accesses after the call.
+        // The guards live until the end of this block, so that the events with which cudarc marks the end of
+        // each access follow the call.
         let (logits_address, _logits_guard) = logits.device_ptr(candle_stream);
         let (tokens_address, _tokens_guard) = tokens.device_ptr_mut(candle_stream);
         let start_offset = batch.call.start_offset;
@@ -187,7 +194,8 @@ pub(crate) fn sample<K: Logit + DeviceRepr>(
         sampling.workspace(&mut workspace).run(&env)?;
     }
     let storage = Storage::Cuda(CudaStorage::wrap_cuda_slice(tokens, device.clone()));
-    Ok(Tensor::from_storage(storage, batch.output_shape.clone(), BackpropOp::none(), false))
+    let is_variable = false;
+    Ok(Tensor::from_storage(storage, batch.output_shape.clone(), BackpropOp::none(), is_variable))
 }
 
 /// Allocates the output buffers, with at least one element because the driver rejects empty allocations.

@@ -21,7 +21,7 @@ pub struct Sampler {
     /// The min-p threshold: the lowest probability that a token needs to be kept, as a fraction of the
     /// highest probability.
     pub min_p: f32,
-    /// The top-p threshold: the fraction to keep of the probability mass that remains after top-k and min-p.
+    /// The top-p threshold, as a fraction of the probability mass that remains after top-k and min-p.
     ///
     /// This differs from candle's own sampler, which measures top-p against the whole vocabulary. As in
     /// candle, a value of 0 disables top-p.
@@ -107,7 +107,8 @@ pub(crate) struct SamplerBatch<'m> {
     pub(crate) output_shape: Shape,
     /// The largest `k` of any sampler. A sampler that disables top-k counts as having the row length.
     max_k: usize,
-    /// Each sampler's `k`, clamped to at least 1. It is the row length if top-k is disabled.
+    /// Each sampler's `k`, which is the row length if top-k is disabled. For empty rows it is 1, because a
+    /// per-row `k` is declared to be at least 1.
     pub(crate) ks: Vec<u64>,
     pub(crate) seeds_and_positions: [Vec<u64>; 2],
     /// The temperatures, the min-p thresholds and the top-p thresholds.
@@ -152,7 +153,8 @@ impl<'m> SamplerBatch<'m> {
         // values even if there are no logits, whereas a GPU would silently clamp them.
         let (draw, mut tokens) = (Draw { seed: 0, position: 0 }, vec![0; samplers.len()]);
         let [temperatures, min_ps, top_ps] = float_parameters.each_ref().map(DeferredSequence::new);
-        let validation = sample(Segments::rows(&[0f32; 0], samplers.len(), 0), 0, draw, &mut tokens);
+        let (row_length, k) = (0, 0);
+        let validation = sample(Segments::rows(&[0f32; 0], samplers.len(), row_length), k, draw, &mut tokens);
         validation.temperature(temperatures).min_p(min_ps).top_p(top_ps).run(&Env::cpu())?;
         Ok(Self { call, output_shape, max_k, ks, seeds_and_positions, float_parameters, mask })
     }

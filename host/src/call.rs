@@ -39,8 +39,8 @@ pub(crate) struct Call<'i, 'o, K: Key, M: Memory> {
     pub(crate) kth_out: KthOut<'o, K, M>,
     pub(crate) eligibility: EligibilityOptions<'i, M>,
     pub(crate) index_map: IndexMap<'i, M>,
-    /// The row stride of the outputs, in elements. `None` means `k` if it is an immediate, and otherwise its
-    /// upper bound.
+    /// The row stride of the outputs, in elements. `None` means `k`, or the upper bound of `k` if `k` is read
+    /// from a buffer.
     pub(crate) output_pitch: Option<usize>,
     /// The row stride of `keys_out`, in elements. `None` means that it equals `output_pitch`.
     pub(crate) keys_pitch: Option<usize>,
@@ -125,8 +125,8 @@ impl<'i, 'o, K: Key> Call<'i, 'o, K, HostMemory> {
     #[inline(always)]
     pub(crate) fn reinterpret_keys<T: Key>(self) -> Call<'i, 'o, T, HostMemory> {
         debug_assert_eq!(size_of::<K>(), size_of::<T>());
-        // Resolve the default fill now, because the worst key of `T` may have other bits than the worst key
-        // of `K`.
+        // By default, output rows are padded with the worst key. Resolve that default now, because the worst
+        // key of `T` may have other bits than the worst key of `K`.
         let fill_mode =
             FillMode::from(self.effective_fill().map(|fill| fill.with_key(bytemuck::cast(fill.key))));
         Call {
@@ -272,8 +272,8 @@ pub(crate) struct PageMapping<'i, M: Memory> {
 /// How the key buffer is divided into segments.
 #[derive(Clone, Copy)]
 pub(crate) enum SegmentLayout<'a, M: Memory> {
-    /// `count` rows that start `pitch` elements apart. `size` gives their lengths, as `size_rule` describes,
-    /// and the default pitch is its value if it is an immediate, and otherwise its upper bound. With
+    /// `count` rows that start `pitch` elements apart. `size` gives their lengths, as `size_rule` describes.
+    /// The default pitch is `size`, or the upper bound of `size` if `size` is read from a buffer. With
     /// `starts`, key `j` of row `i` is element `i * pitch + (starts[i] + j) * call.element_stride`.
     Rows {
         count: i128,
@@ -283,9 +283,11 @@ pub(crate) enum SegmentLayout<'a, M: Memory> {
         size_rule: SizeRule,
     },
     /// The segments run along the middle axis of a row-major array of shape `[outer, length, inner]`.
-    /// Adjacent elements of the array are `element_stride` apart in the buffer, so the stride between the
-    /// keys of a segment, [`Call::element_stride`], is `inner` times as large. `max_length` is the declared
-    /// upper bound of `length`.
+    /// `max_length` is the declared upper bound of `length`.
+    ///
+    /// This variant's `element_stride` is the distance in the buffer between adjacent elements of the array.
+    /// [`Call::element_stride`] is the distance between adjacent keys of a segment, and so is `inner` times
+    /// as large.
     Axis { outer: i128, length: i128, inner: i128, element_stride: usize, max_length: i128 },
     /// Segment `i` consists of the keys `offsets[i]..offsets[i + 1]`.
     Ragged { offsets: IntView<'a, M>, max_length: Option<i128> },

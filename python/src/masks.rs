@@ -1,6 +1,9 @@
 //! Builds packed masks, in which each 32-bit *word* holds the bits of 32 keys. A framework's own functions
 //! would take many times as long. The Python callers, mostly in `_functions/masks.py`, have already checked
 //! the arguments.
+//!
+//! `adapter` is always the Python object that imports and allocates the arrays of the caller's
+//! [framework](crate::framework).
 
 use crate::argument::Object;
 use crate::array::{Array, Device};
@@ -23,7 +26,8 @@ use std::ptr;
 /// Packs booleans that are on the CPU into a mask. `bytes` is a uint8 view of the booleans.
 #[pyfunction]
 pub(crate) fn pack_mask<'py>(adapter: &Object<'py>, bytes: &Object<'py>) -> PyResult<Object<'py>> {
-    build_mask_on_cpu(adapter, ("allowed", bytes), None, |bytes, length, words| {
+    let (argument_name, key_count) = ("allowed", None);
+    build_mask_on_cpu(adapter, (argument_name, bytes), key_count, |bytes, length, words| {
         // SAFETY: `build_mask_on_cpu` passes the memory of a live uint8 array on the CPU, and the GIL is
         // held.
         let bytes = unsafe { HostMemory::borrow_input::<u8>(bytes) }.into_view();
@@ -68,7 +72,8 @@ pub(crate) fn pack_mask_on_gpu<'py>(
         let gpu = match Engine::for_call(&framework) {
             Ok(Engine::Gpu(gpu)) => gpu,
             Ok(Engine::Cpu(_)) => panic!("allowed is not on a GPU"),
-            // The caller falls back to the framework's functions. A selection will report the error later.
+            // The caller falls back to the framework's functions. A selection with this mask needs an engine
+            // too, and so will report the error.
             Err(error) if error.is_instance_of::<PyException>(framework.py()) => return Ok(None),
             // An error that is not an `Exception`, such as a `KeyboardInterrupt`, must not be swallowed.
             Err(interruption) => return Err(interruption),
@@ -162,17 +167,17 @@ pub(crate) fn bytes_of_words<'py>(
     words: &Object<'py>,
     shape: Vec<usize>,
 ) -> PyResult<Option<Bound<'py, PyByteArray>>> {
-    let bytes = element_count(&shape).saturating_mul(size_of::<i32>());
+    let byte_count = element_count(&shape).saturating_mul(size_of::<i32>());
     let mut is_valid = false;
-    let elements = PyByteArray::new_with(words.py(), bytes.min(isize::MAX as usize), |bytes| {
+    let elements = PyByteArray::new_with(words.py(), byte_count.min(isize::MAX as usize), |bytes| {
         is_valid = copy_words(words, &shape, bytes.as_chunks_mut().0).is_some();
         Ok(())
     })?;
     Ok(is_valid.then_some(elements))
 }
 
-/// Copies the nested lists `words` to `out`, recursively. Returns `None` if they are not int32 of this
-/// `shape`.
+/// Copies the nested lists `words` to `out`, recursively. Returns `None` if the lists do not have this
+/// `shape`, or contain anything but Python `int`s that fit in int32.
 fn copy_words(words: &Object<'_>, shape: &[usize], out: &mut [[u8; 4]]) -> Option<()> {
     let (&count, inner_shape) = shape.split_first()?;
     if !inner_shape.is_empty() {
@@ -203,7 +208,7 @@ fn copy_words(words: &Object<'_>, shape: &[usize], out: &mut [[u8; 4]]) -> Optio
 /// Allocates a mask with one row for each row of `array`, and has `write` fill it unless it is empty.
 ///
 /// If `key_count` is given, `array` holds token ids, and each row of the mask has that many bits. Otherwise
-/// `array` holds booleans as uint8, and the mask has one bit for each.
+/// `array` holds booleans as uint8, and the mask has one bit for each. Error messages call the array `name`.
 ///
 /// `write` receives the contiguous host memory of `array`, the length of its rows, and the mask's words.
 fn build_mask_on_cpu<'py>(

@@ -23,8 +23,8 @@ use core::ops::Range;
 const MAX_ALWAYS_SORTED_K: usize = 12;
 
 /// The row lengths for which the largest `f32` logit is found by a plain scan. The scan compares floats
-/// directly, which is faster than a selection. Longer rows use a selection, which can split a row among
-/// threads.
+/// directly, which is faster than a selection at these lengths. Shorter and longer rows use a selection,
+/// which can split a long row among threads.
 const ARGMAX_SCAN_LENGTHS: Range<usize> = 8192..1 << 18;
 
 /// The best logits of each row and their tokens, in descending order.
@@ -44,10 +44,11 @@ impl<K: Logit> TopTokens<K> {
     /// selected. `must_sort` turns this off.
     pub(super) fn new(settings: &[RowFilterSettings], length: usize, must_sort: bool) -> Result<Self, Error> {
         let token_count = |&RowFilterSettings { sampling_rule, k }: &RowFilterSettings| {
-            // The best logit is not known yet. Any finite value gives the count for a row that has a token.
+            // `candidate_count` uses the best logit only to return 0 for a row without a token. The best
+            // logit is not known yet, so pass a finite one, which assumes that the row has a token.
             let k = SamplingRule { best_logit: 0.0, ..sampling_rule }.candidate_count(k.into(), k) as usize;
-            // Sort up to a sixteenth of the row, but at least 1,024 candidates and at most
-            // `MAX_SORTED_CANDIDATES`. Without top-k, `k` equals `length`.
+            // Search if top-k is disabled, so that `k` equals `length`, or if `k` exceeds a limit. The limit
+            // is a sixteenth of the row, clamped to the range from 1,024 to `MAX_SORTED_CANDIDATES`.
             let prefers_search = k == length || k > MAX_SORTED_CANDIDATES.min((length / 16).max(1024));
             if prefers_search && k > MAX_ALWAYS_SORTED_K && !must_sort { 1 } else { k as u32 }
         };
@@ -90,8 +91,8 @@ impl<K: Logit> TopTokens<K> {
             engine.run(self.selection_call(input.shorten_lifetime()), &SELECTION_SPEC)?;
             return Ok(self);
         }
-        // Every row needs at most its best `f32` token, so scan for it. No selection runs, so the selection's
-        // arguments must be validated here.
+        // The logits are `f32`, and every row needs at most its best token, so scan for it. No selection
+        // runs, so the selection's arguments must be validated here.
         HostShape::resolve(&self.selection_call(input.shorten_lifetime()))?;
         let (cpu, rows) = (engine.cpu_engine(), self.counts.len());
         // Four tasks per thread balance the load when some rows take longer than others.
@@ -153,7 +154,7 @@ impl<'i, K: Logit> MaskedLogits<'i, K, HostMemory> {
     }
 
     /// Validates every row of the logits and of the mask. A selection does not validate the rows from which
-    /// it selects nothing, so a job must call this before it reads such rows.
+    /// it selects nothing, so call this before reading such rows.
     pub(super) fn check_every_row(self, rows: usize) -> Result<(), Error> {
         let mut logits = try_filled_vec(K::NEG_INFINITY_LOGIT, rows)?;
         let mut tokens = try_filled_vec(-1, rows)?;

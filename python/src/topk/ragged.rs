@@ -38,6 +38,8 @@ impl RaggedRows {
             options.ends.is_some() && options.offsets.is_none(),
             "ends, and no offsets",
         )?;
+        // `ends` cannot be combined with `offsets`, and the message suggests `begins` instead. `ends` without
+        // either is not an error here, because evenly spaced rows accept it together with `starts`.
         check_prerequisite(&options.ends, options.offsets.is_none(), "begins")?;
         let begins = options.offsets.take().or(options.begins.take());
         begins
@@ -65,8 +67,11 @@ impl RaggedRows {
                 "{name} has the shape {shape:?}: it must have one dimension"
             )));
         };
-        // Check only the number of rows here. Offsets have one more entry than there are rows.
-        check_shape_limits(count.saturating_sub(ends.is_none().into()), 0).map_err(to_py_err)?;
+        // Offsets have one more entry than there are rows.
+        let row_count = count.saturating_sub(ends.is_none().into());
+        // Check only the number of rows here, by passing a length that is always valid.
+        let row_length = 0;
+        check_shape_limits(row_count, row_length).map_err(to_py_err)?;
         let ragged = Self {
             begins: inputs.convert_for_engine(begins, DtypeRule::OFFSETS)?,
             ends: ends

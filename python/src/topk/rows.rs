@@ -6,11 +6,11 @@ use crate::framework::{ContiguousArray, Framework};
 use crate::inputs::element_count;
 use pyo3::PyResult;
 
-/// Where the rows of `x` are in its buffer.
+/// Where the rows of an array of keys are in the array's buffer.
 #[derive(Clone, Copy)]
 pub(crate) enum RowLayout {
-    /// Key `j` of row `i` is element `i × pitch + j × stride`. The engine writes each row's items along the
-    /// last dimension, even if the call selects along another one.
+    /// Key `j` of row `i` is element `i × pitch + j × stride`. The engine writes each row's items next to
+    /// each other. So whichever dimension the call selects along, that dimension comes last in the output.
     Pitched { count: usize, length: usize, pitch: usize, stride: usize },
     /// The rows run along the middle dimension of `shape`, in both the keys and the results. `stride` is the
     /// distance between consecutive elements of the flattened array.
@@ -21,13 +21,14 @@ pub(crate) enum RowLayout {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AllowedLayouts {
     Any,
-    /// For calls such as those with row lengths, which the library does not support with [`RowLayout::Axis`].
+    /// Only [`RowLayout::Pitched`]. The library cannot combine [`RowLayout::Axis`] with some arguments, such
+    /// as row lengths.
     PitchedOnly,
 }
 
 impl RowLayout {
-    /// Returns the layout and memory of the rows along `dim`. If `x` cannot be read in place, they describe a
-    /// contiguous copy, which is returned too.
+    /// Returns the layout and memory of the rows along `dim`. If `x` cannot be read in place, this makes a
+    /// contiguous copy, and returns the copy's layout, its memory and the copy itself.
     pub(crate) fn view_or_copy<'py>(
         framework: &Framework<'py>,
         x: &Array<'py>,
@@ -43,7 +44,8 @@ impl RowLayout {
         Ok((Self::Pitched { count: outer * inner, length, pitch: length, stride: 1 }, buffer, Some(array)))
     }
 
-    /// Returns the layout and memory of the rows along `dim`, or `None` if the rows are not evenly spaced.
+    /// Returns the layout and memory of the rows along `dim`, or `None` if no allowed layout describes them.
+    /// For example, the rows may not be evenly spaced, or `x` may be broadcast along `dim`.
     pub(crate) fn try_from_view(
         x: StridedView<'_>,
         dim: usize,
@@ -63,6 +65,7 @@ impl RowLayout {
         {
             return Some((Self::Axis { shape, stride }, buffer));
         }
+        // Filter the dimensions instead of indexing with `dim`, which a zero-dimensional array does not have.
         let stride = x.merged_stride(all_dims.clone().filter(|&axis| axis == dim)).filter(is_positive)?;
         let count = outer.saturating_mul(inner);
         let row_span = length.saturating_mul(stride);

@@ -16,8 +16,9 @@ pub(in crate::gpu) struct KernelInfo {
     pub(in crate::gpu) needs_cluster: bool,
 }
 
-/// Every kernel in the embedded PTX modules. The `_portable` kernels are not listed, because they are derived
-/// from these on demand.
+/// Every kernel in the embedded PTX modules. The kernels whose names end in `_portable` are not listed. They
+/// are copies with a fixed cluster width, which [`extract_kernel`](super::kernel_text::extract_kernel)
+/// derives on demand.
 pub(in crate::gpu) static KERNELS: LazyLock<Vec<KernelInfo>> = LazyLock::new(|| {
     assert!(!MODULES.is_empty(), "this build has no device code: run `cargo xtask device build`");
     let mut kernels = Vec::new();

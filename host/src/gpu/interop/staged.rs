@@ -1,5 +1,5 @@
-//! Runs a call on host buffers on the GPU. Every buffer is *staged*, which means copied to the device, and
-//! the outputs are copied back afterwards.
+//! Uses the GPU for a call whose buffers are in host memory. Every buffer is *staged*, which means copied to
+//! the device, and the outputs are copied back afterwards.
 #![allow(unsafe_code, reason = "creates typed views of byte buffers in device memory")]
 
 use crate::args::{ArgSource, IntView, LoweredArg};
@@ -202,8 +202,8 @@ impl<'o> StagingBuffers<'_, 'o> {
         let mask = match mask {
             Some(Mask { words, rows, row_map, .. }) => {
                 let (words, row_map) = (self.stage_integers(words)?, self.stage_optional_integers(row_map)?);
-                // The copy omits the mask's lengths, which the host has already validated. That validation
-                // also rejects a mask of booleans.
+                // The copy omits the segment lengths that the mask was built for, which the host has already
+                // validated. That validation also rejects a mask of booleans.
                 Some(Mask { words, rows, row_map, length_range: None, row_lengths: &[], booleans: None })
             }
             None => None,
@@ -240,8 +240,8 @@ impl<'o> StagingBuffers<'_, 'o> {
     }
 }
 
-/// Runs a call on host buffers on the GPU, and waits for the results. `shape` must have been resolved from
-/// `call`.
+/// Copies the host buffers of `call` to the GPU, runs the call there, and waits until the results have been
+/// copied back. `shape` must have been resolved from `call`.
 pub(crate) fn run<K: Key>(
     gpu: &Gpu,
     call: Call<'_, '_, K, HostMemory>,
@@ -259,8 +259,7 @@ pub(crate) fn run<K: Key>(
         }
         return Ok(());
     }
-    // Resolve the default fill from the caller's own arguments, before `tighten_bounds` replaces the declared
-    // bounds with the actual lengths.
+    // Resolve the padding values while `call` is still whole. Staging moves the outputs out of it.
     let fill_mode = call.effective_fill().into();
     let mut staging = StagingBuffers { gpu, buffers: Vec::new(), outputs: Vec::new() };
     let mut call = Call {

@@ -1,12 +1,13 @@
 //! Chooses the kernels of a call. [`Gpu::plan_kernels`] is the entry point, and picks one of four ways to run
-//! it:
+//! the call:
 //!
 //! * The [column kernel](super::columns), for a few items from each of many strided or short segments.
 //! * A single launch that sorts a few [short columns](super::short_columns).
 //! * A selection kernel that reads and writes the caller's buffers itself. The planner chooses it from a
 //!   [`Problem`], which describes the call.
 //! * A [compaction](crate::gpu::lower::compact), if the call has options that the chosen kernel does not
-//!   apply. Its inner calls are planned separately.
+//!   apply. It contains one or two *inner calls*, which are selections without options: one finds the items,
+//!   and the other sorts them by index if the call asks for that. Each inner call is planned separately.
 
 use super::choices::{self, LaunchDecision, VariantOverrides};
 use super::columns::plan_columns;
@@ -36,8 +37,8 @@ pub(crate) struct PlannedCall {
     pub(in crate::gpu) problem: Problem,
     /// The answer of the planner or the tuning table for `problem`.
     pub(in crate::gpu) decision: LaunchDecision,
-    /// The selection that finds the items. With compaction it is an inner call, and otherwise the whole call.
-    /// It does not run if `columns` or `short_columns` is set.
+    /// The selection that finds the items. With compaction it is an [inner call](self), and otherwise the
+    /// whole call. It does not run if `columns` or `short_columns` is set.
     pub(super) selection: PlannedSelection,
     /// The layout of the workspace, if the call uses compaction.
     pub(super) compaction: Option<CompactionLayout>,
@@ -113,7 +114,8 @@ impl Gpu {
         self.plan_with_layout(call, shape, layout, spec, workspace_bytes)
     }
 
-    /// Returns whether the caller has forced neither a family nor a backend. A variant may still be pinned.
+    /// Returns whether the caller has restricted the planner to neither one family nor one backend. This does
+    /// not check for a pinned variant, which overrides the planner's choice for every call that it supports.
     fn is_unconstrained(&self, spec: &EnvSpec) -> bool {
         self.planner.forced_family.is_none() && spec.backend == BackendOverride::Automatic
     }
@@ -156,10 +158,13 @@ impl Gpu {
         columns: ColumnPlan,
     ) -> Result<PlannedCall, Error> {
         let problem = problem_for_call(&call, &shape, layout.as_ref());
-        // The planner's choice does not run. It is still needed by `Gpu::all_variants`, which lists it first.
+        // Ask the planner anyway, because the list that `Gpu::all_variants` returns starts with its choice.
+        // That choice does not run, so it need not fit the workspace.
+        let unlimited_workspace = u64::MAX;
         let overrides = VariantOverrides { pinned_variant: None, table: None };
-        let decision = choices::choose_cached(&self.planner, overrides, &problem, spec.backend, u64::MAX)
-            .map_err(from_plan_error)?;
+        let decision =
+            choices::choose_cached(&self.planner, overrides, &problem, spec.backend, unlimited_workspace)
+                .map_err(from_plan_error)?;
         Ok(PlannedCall { columns: Some(columns), ..self.direct_call(call, shape, problem, decision) })
     }
 
@@ -211,8 +216,9 @@ impl Gpu {
             choices::choose_cached(&self.planner, overrides, &problem, spec.backend, workspace_bytes)
                 .map_err(from_plan_error)?;
         let mut planned = self.direct_call(call, shape, problem, decision);
-        // If the chosen kernel applies the options itself, the planner removes the auxiliary launches from
-        // the problem in its choice. If they are still there, the call needs the compaction.
+        // With a `layout`, `problem` lists the compaction as its auxiliary launches. The planner's choice has
+        // its own copy of the problem, from which they are removed if the chosen kernel applies the options
+        // itself. So if they are unchanged, the call needs the compaction.
         if let Some(layout) = layout
             && decision.choice.problem.auxiliary_launches == problem.auxiliary_launches
         {
@@ -327,6 +333,8 @@ fn problem_for_call(call: &DeviceCall, shape: &DeviceShape, layout: Option<&Comp
     let mut problem = Problem::new(call.key_type.width(), size, call_flags(call, shape, layout));
     problem.load_method = LoadMethod::for_stride(call.element_stride as u64);
     problem.mean_length = mean_length(call, shape);
+    // `Problem::new` has derived the auxiliary launches from the flags, but only the layout knows how much
+    // workspace a compaction needs. The assertions check that the flags and the layout agree.
     match (&mut problem.auxiliary_launches, layout) {
         (AuxiliaryLaunches::Compaction { workspace_bytes, collects_keys, .. }, Some(layout)) => {
             debug_assert_eq!(*collects_keys, layout.key_copy == KeyCopy::Collected, "{call:?}");

@@ -45,8 +45,8 @@ impl WarpPerTokenKernel {
             9..=12 => ("route_32x12", 12),
             13..=16 => ("route_32x16", 16),
             17..=32 => ("route_32x32", 32),
-            // There are at most 1,024 experts, and the groups occupy more than 16 lanes, so 64 experts per
-            // lane are always enough.
+            // Rounding up less than doubles the number of groups, so together they use more than 16 lanes.
+            // There are at most 1,024 experts, so 64 experts per lane are always enough.
             _ => ("route_32x64", 64),
         };
         Self { kernel: KernelName { module: "route_32", entry }, experts_per_lane, lanes_per_group }
@@ -139,9 +139,10 @@ impl Gpu {
             },
             unpadded_tokens: match &call.unpadded_token_count {
                 Some(count) => {
+                    let (elements_read, no_upper_bound) = (1, i64::MAX);
                     let (address, element_type) =
-                        launch.bind_integers(BufferName::UnpaddedTokens, count, 1)?;
-                    ScalarSource::deferred(address, element_type, i64::MAX)
+                        launch.bind_integers(BufferName::UnpaddedTokens, count, elements_read)?;
+                    ScalarSource::deferred(address, element_type, no_upper_bound)
                 }
                 None => ScalarSource::immediate(tokens.into()),
             },
@@ -159,6 +160,7 @@ impl Gpu {
             lanes_per_group_log2: warp_kernel.lanes_per_group.ilog2(),
             score_bytes: score_bytes as u32,
             is_bf16: (score_type == KeyType::BF16).into(),
+            // This is set below, because it depends on the addresses.
             is_aligned: 0,
         };
         // The kernel needs to know whether the scores and the biases of every group are aligned to four

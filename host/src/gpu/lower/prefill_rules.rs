@@ -1,5 +1,5 @@
 //! Decides whether the prefill kernel supports a call. The rules use no addresses, because a call is planned
-//! before its buffers are acquired.
+//! before the addresses of its buffers are looked up.
 
 use super::{DeviceCall, DeviceShape};
 use crate::plan::Obstacle;

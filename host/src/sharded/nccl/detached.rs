@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// How long an exiting process waits for the detached threads. A thread that takes longer is assumed to be
-/// blocked by a CUDA graph or by another rank.
+/// blocked: it waits for another rank, or for the destruction of a CUDA graph that uses its communicator.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One channel for each thread that was still running when its caller stopped waiting. Nothing is ever sent
