@@ -182,8 +182,8 @@ impl Problem {
         let ProblemSize { num_segments, max_segment_size, max_k } = size;
         let (has, has_any) = (|subset| flags.contains(subset), |subset| flags.intersects(subset));
         let eligibility_options = F::MASK | F::SKIPS_NEG_INFINITY | F::FORCED_KEYS;
-        // The host's `WorkspaceLayout::new` makes the same decision, and a debug assertion there compares the
-        // two.
+        // The host's `CompactionLayout::for_call` makes the same decision, and a debug assertion in
+        // `problem_for_call` compares the two.
         let collects_keys = !has(F::TRANSPOSES)
             && has_any(eligibility_options | F::BY_MAGNITUDE | F::KTH_OUTPUTS | F::DERIVES_LENGTHS);
         let auxiliary_launches =

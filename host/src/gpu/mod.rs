@@ -45,7 +45,6 @@ use crate::plan::KernelCode;
 use cluster_topk_abi::arch::ComputeCapability;
 use cluster_topk_abi::kernel_for;
 use cluster_topk_abi::plan::{Planner, Variant};
-use cluster_topk_abi::policy::ClusterSizing;
 use cudarc::driver::sys::CUresult;
 use cudarc::driver::{CudaContext, CudaStream, DriverError};
 use driver::embedded;

@@ -67,8 +67,8 @@ pub(super) unsafe fn scatter<K: Key, T>(
         exchange_better_counts(group, range.memory);
     } else {
         let exchange = if outcome == RadixPassOutcome::Rankable {
-            // SAFETY: the outcome is the same in the whole group, so all of its threads are here.
             ScatterExchange::CountsAndKeys {
+                // SAFETY: the outcome is the same in the whole group, so all of its threads are here.
                 has_sent: unsafe { ranking::send_keys_in_interval(candidates, group, interval) },
             }
         } else {

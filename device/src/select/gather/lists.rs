@@ -199,6 +199,7 @@ impl<'p, W: OrderedKey> GatherLists<'p, W> {
     /// Returns the number of candidates that fit in one block's list. This is not
     /// [`LaunchParams::list_capacity`], which limits the number of selected items.
     #[inline(always)]
+    #[expect(clippy::misnamed_getters, reason = "the lists of this type hold candidates")]
     pub(super) fn list_capacity(&self) -> u32 {
         self.launch.candidate_capacity
     }
