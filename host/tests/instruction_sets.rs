@@ -3,6 +3,7 @@
 use bytemuck::cast_slice;
 use cluster_topk::requirement::{Contract, Determinism, OutputOrdering, TieBreak};
 use cluster_topk::routing::{Activation, GroupedRouter};
+use cluster_topk::sampling::log_softmax_topk;
 use cluster_topk::{
     Env, FORCED_LEVEL, Key, Mask, NanOrder, Segments, max_indices, max_keys, max_keys_and_indices, min_pairs,
 };
@@ -179,6 +180,33 @@ fn every_instruction_set_of_this_processor_routes_the_same() {
             });
             let first = results.next();
             results.for_each(|other| assert_eq!(Some(other), first, "{router:?}, {activation:?}"));
+        }
+    }
+}
+
+/// A row on its own is not processed in a batch. The other tests of log-probabilities judge that path.
+#[test]
+fn every_instruction_set_of_this_processor_gives_a_batch_the_log_probabilities_of_its_rows() {
+    let mut random = StdRng::seed_from_u64(1);
+    for (length, k) in [(2, 1), (5, 5), (31, 3), (32, 1), (95, 20)] {
+        let mut logit =
+            floats(NanOrder::Largest, |logit| logit / 16.0, |bits| f32::from_bits((bits >> 32) as u32));
+        let logits = Vec::from_iter((0..40 * length).map(|_| logit(random.random())));
+        let result_bits = |logits: &[f32]| {
+            let rows = logits.len() / length;
+            let (mut best, mut tokens, mut sums) =
+                (vec![0.0; rows * k], vec![0u32; rows * k], vec![0.0; rows]);
+            let call = log_softmax_topk(Segments::rows(logits, rows, length), k, &mut best, &mut tokens);
+            call.temperature(0.7).log_sum_exps(&mut sums).run(&Env::cpu()).expect("the call is valid");
+            let row_bits = |((best, tokens), sum): ((&[f32], &[u32]), &f32)| {
+                [cast_slice(best), tokens, &[sum.to_bits()]].concat()
+            };
+            Vec::from_iter(best.chunks(k).zip(tokens.chunks(k)).zip(&sums).map(row_bits))
+        };
+        for level in levels() {
+            FORCED_LEVEL.set(Some(level));
+            let alone = Vec::from_iter(logits.chunks(length).flat_map(result_bits));
+            assert_eq!(result_bits(&logits), alone, "{level:?}, length {length}");
         }
     }
 }

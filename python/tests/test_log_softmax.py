@@ -91,6 +91,41 @@ def test_special_values(kind, row, temperature, best, indices, log_sum_exp):
     assert_accurate(kind, found, ([best], [indices], [log_sum_exp]))
 
 
+# The CPU gives each short row of a batch one SIMD lane. The lengths cover each way to split a row among vectors.
+BATCH_SHAPES = [(1, 1), (2, 1), (3, 3), (5, 2), (31, 4), (32, 32), (47, 1), (95, 33), (563, 5)]
+
+
+@pytest.mark.parametrize(("length", "k"), BATCH_SHAPES)
+def test_many_short_rows(kind, length, k):
+    # The lengths 2 and 563 make enough logits for several threads.
+    rows = 17_001 if length == 2 else 75
+    x, temperatures = logits(rows, length), np.linspace(0.3, 2, rows)
+    assert_accurate(kind, log_softmax_topk(kind.put(x), k), exact(x, k))
+    assert_accurate(
+        kind, log_softmax_topk(kind.put(x), k, temperature=kind.put(temperatures)), exact(x, k, temperatures)
+    )
+
+
+@pytest.mark.only("numpy")
+@pytest.mark.parametrize("dtype", ["float32", "float16"])
+@pytest.mark.parametrize("is_masked", [False, True])
+@pytest.mark.parametrize(("length", "k"), [*BATCH_SHAPES, (2, 4)])
+def test_a_batch_gives_the_bits_of_its_rows_alone(kind, length, k, is_masked, dtype):
+    rows, random = 75, np.random.default_rng(length)
+    x = logits(rows, 2 * length, dtype=dtype)[:, :: 2 if is_masked else 1][:, :length]
+    for row in range(0, rows, 2):
+        x[row, random.integers(length, size=2)] = random.choice([NAN, INF, -INF, -0.0, np.finfo(dtype).max], 2)
+    x[3], x[5] = -INF, NAN
+    temperatures = random.choice(np.float32([1, 1, 1, 0.7, 1e-6, 1e6, 0, 1e-7, INF]), rows)
+    allowed = random.random(x.shape) < 0.7
+
+    def call(part):
+        return log_softmax_topk(x[part], k, temperature=temperatures[part], mask=allowed[part] if is_masked else None)
+
+    alone = [call(np.s_[row : row + 1]) for row in range(rows)]
+    assert_same(kind, call(np.s_[:]), map(np.concatenate, zip(*alone, strict=True)))
+
+
 def test_only_an_unmasked_nan_shows_and_only_in_its_row(kind):
     x, allowed = logits(3, 70), np.arange(70) != 9
     expected = exact(x, 4, allowed=allowed)

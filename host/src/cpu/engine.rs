@@ -36,6 +36,11 @@ impl Cpu {
         self.pool.threads()
     }
 
+    /// Returns whether work on `total_keys` keys is shared among several threads.
+    pub(crate) fn is_parallel_for(&self, total_keys: u64) -> bool {
+        total_keys >= MIN_KEYS_PER_TASK && self.threads() > 1
+    }
+
     /// Calls `work(first_index, part)` for parts that together cover `items`.
     ///
     /// `total_keys` is the number of keys that all of this work processes. If it justifies several threads,
@@ -47,7 +52,7 @@ impl Cpu {
         part_len: usize,
         work: impl Fn(usize, &mut [T]) + Send + Sync,
     ) {
-        if total_keys >= MIN_KEYS_PER_TASK && items.len() > part_len && self.threads() > 1 {
+        if items.len() > part_len && self.is_parallel_for(total_keys) {
             self.pool.install(|| {
                 for_each_chunk(items, part_len, |part_index, part| work(part_index * part_len, part))
             });

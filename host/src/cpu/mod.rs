@@ -64,8 +64,8 @@ pub use runtime::simd::FORCED_LEVEL;
 pub(crate) use runtime::simd::{Simd, SimdOp, dispatch};
 pub(crate) use runtime::strided::read_strided;
 pub(crate) use sampling::{
-    HostCutoffSearch, HostLogitRow, RaceWinner, RowRace, RowSampler, SamplingScratch, SortedCandidates,
-    keep_survivors,
+    HostCutoffSearch, HostLogitRow, LogSoftmaxOutputs, RaceWinner, RowRace, RowSampler, SamplingScratch,
+    SortedCandidates, keep_survivors,
 };
 
 use crate::call::{Call, EnvSpec};

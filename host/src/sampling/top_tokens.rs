@@ -152,6 +152,7 @@ impl<'i, K: Logit> MaskedLogits<'i, K, HostMemory> {
 
     /// Returns one row of logits with its row of the mask. Both must have been validated, either by a
     /// selection or by [`check_every_row`](Self::check_every_row).
+    #[inline(always)]
     pub(super) fn row(&self, row: usize, length: usize) -> HostLogitRow<'i, K> {
         let (logits, layout, stride) = self.logits.lower();
         // An empty row may start beyond the end of the logits and of the mask.

@@ -15,6 +15,47 @@ impl<K: Logit> HostLogitRow<'_, K> {
         let best_logit = best_logit.unwrap_or_else(|| dispatch(MaxLogitOp(self)).0);
         dispatch(LogSoftmaxOp { row: self, best_logit, temperature, logits })
     }
+
+    /// Returns the total of the row's terms. Logits that need converting pass through `buffer`.
+    #[inline(always)]
+    pub(super) fn sum_blocks(
+        self,
+        softmax: Softmax<impl Fn(f32, f32, f32) -> f32 + Copy>,
+        buffer: &mut [f32; LOGITS_PER_BLOCK],
+    ) -> WideSum {
+        let mut total = WideSum::default();
+        for first in (0..self.length).step_by(LOGITS_PER_BLOCK) {
+            total = add_terms(softmax, total, self.load_block(first, buffer));
+        }
+        total
+    }
+}
+
+/// Returns the softmax of a row, computed with the instruction set `S`.
+#[inline(always)]
+pub(super) fn softmax_for<S: Simd>(
+    best_logit: f32,
+    temperature: f32,
+) -> Softmax<impl Fn(f32, f32, f32) -> f32 + Copy> {
+    Softmax::new(
+        best_logit,
+        temperature,
+        #[inline(always)]
+        |a, b, c| multiply_add::<S>(a, b, c),
+    )
+}
+
+/// Adds the terms of any number of `logits` to `total`.
+#[inline(always)]
+fn add_terms(
+    softmax: Softmax<impl Fn(f32, f32, f32) -> f32 + Copy>,
+    mut total: WideSum,
+    logits: &[f32],
+) -> WideSum {
+    for terms in logits.chunks(MAX_SOFTMAX_TERMS) {
+        total = softmax.accumulate(total, terms);
+    }
+    total
 }
 
 struct LogSoftmaxOp<'a, K> {
@@ -30,26 +71,13 @@ impl<K: Logit> SimdOp for LogSoftmaxOp<'_, K> {
     #[inline(always)]
     fn call<S: Simd>(self, _simd: S) -> f32 {
         let Self { row, best_logit, temperature, logits } = self;
-        let softmax = Softmax::new(
-            best_logit,
-            temperature,
-            #[inline(always)]
-            |a, b, c| multiply_add::<S>(a, b, c),
-        );
-        let mut total = WideSum::default();
+        let softmax = softmax_for::<S>(best_logit, temperature);
         // This branch avoids initialising the buffer, which would take as long as summing a short row.
-        if let Some(row_logits) = row.as_f32_slice() {
-            for terms in row_logits.chunks(MAX_SOFTMAX_TERMS) {
-                total = softmax.accumulate(total, terms);
-            }
+        let total = if let Some(row_logits) = row.as_f32_slice() {
+            add_terms(softmax, WideSum::default(), row_logits)
         } else {
-            let mut buffer = [0.0; LOGITS_PER_BLOCK];
-            for first in (0..row.length).step_by(LOGITS_PER_BLOCK) {
-                for terms in row.load_block(first, &mut buffer).chunks(MAX_SOFTMAX_TERMS) {
-                    total = softmax.accumulate(total, terms);
-                }
-            }
-        }
+            row.sum_blocks(softmax, &mut [0.0; LOGITS_PER_BLOCK])
+        };
 
         let log_softmax = softmax.to_log_softmax(total);
         let (chunks, remainder) = logits.as_chunks_mut::<LANES>();

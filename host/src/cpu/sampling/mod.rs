@@ -7,12 +7,14 @@
 
 mod cutoff_search;
 mod log_softmax;
+mod log_softmax_batch;
 mod race;
 mod row;
 mod sorted;
 mod verify;
 
 pub(crate) use cutoff_search::HostCutoffSearch;
+pub(crate) use log_softmax_batch::LogSoftmaxOutputs;
 pub(crate) use race::RowRace;
 pub(crate) use row::{RaceWinner, RowSampler, SamplingScratch};
 pub(crate) use sorted::SortedCandidates;
@@ -40,6 +42,7 @@ pub(crate) struct HostLogitRow<'a, K> {
 }
 
 impl<K: Logit> HostLogitRow<'_, K> {
+    #[inline]
     pub(crate) fn logit(self, token: usize) -> f32 {
         let is_allowed = self.mask.is_none_or(|words| words[token / 32] >> (token % 32) & 1 == 1);
         if is_allowed { self.elements[token * self.stride].into() } else { f32::NEG_INFINITY }

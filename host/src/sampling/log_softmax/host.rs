@@ -1,7 +1,7 @@
 //! `log_softmax_topk` in host memory.
 
 use super::LogSoftmaxTopK;
-use crate::cpu::{try_collect_vec, try_filled_vec};
+use crate::cpu::{LogSoftmaxOutputs, try_filled_vec, try_reserve};
 use crate::env::Engine;
 use crate::error::Error;
 use crate::job::impl_host_job;
@@ -12,7 +12,6 @@ use crate::plan::Plan;
 use crate::requirement::Contract;
 use crate::sampling::SELECTION_SPEC;
 use crate::validate::filters::TEMPERATURE_RANGE;
-use cluster_topk_abi::logits::is_above_neg_infinity;
 
 impl_host_job! {
     ['o, K: Logit, I: Index] LogSoftmaxTopK<'_, 'o, K, I, HostMemory>: 'o;
@@ -57,48 +56,32 @@ impl<K: Logit, I: Index> LogSoftmaxTopK<'_, '_, K, I, HostMemory> {
     fn run_on(self, engine: &impl Engine<HostMemory>, _: Contract) -> Result<(), Error> {
         let [rows, length] = self.validate_on_host()?;
         let Self { input, k, temperature, log_probabilities, indices, log_sum_exps, .. } = self;
+        let cpu = engine.cpu_engine();
+        // A single thread takes all rows at once, so that a few rows still make a batch.
+        let task_count = if cpu.is_parallel_for((rows * length) as u64) { 4 * cpu.threads() } else { 1 };
+        let rows_per_task = rows.div_ceil(task_count).max(1);
         // Allocate first, because nothing may fail after the selection has written the caller's indices.
-        let mut outputs = try_collect_vec((0..rows).map(|_| LogSoftmaxRowOutputs::<I>::default()))?;
+        let mut tasks = Vec::new();
+        try_reserve(&mut tasks, task_count)?;
         engine.run(input.shorten_lifetime().index_selection_call(k, &mut *indices), &SELECTION_SPEC)?;
 
-        let output_rows = log_probabilities.chunks_mut(k.max(1)).zip(indices.chunks_mut(k.max(1)));
-        for (out, (log_probabilities, tokens)) in outputs.iter_mut().zip(output_rows) {
-            (out.log_probabilities, out.tokens) = (&mut log_probabilities[..k], &mut tokens[..k]);
-        }
-        let cpu = engine.cpu_engine();
-        let rows_per_task = rows.div_ceil(4 * cpu.threads());
-        cpu.for_each_part(&mut outputs, (rows * length) as u64, rows_per_task, |first_row, outputs| {
-            for (row_index, out) in (first_row..).zip(outputs) {
-                let row = input.row(row_index, length);
-                // Store the tokens' logits in the output, where `log_softmax` converts them in place.
-                for (logit, token) in out.log_probabilities.iter_mut().zip(&mut *out.tokens) {
-                    *logit = row.logit_or_neg_infinity(token.widen() as usize);
-                    if !is_above_neg_infinity(*logit) {
-                        // Replace the token with the padding index, which has all bits set.
-                        bytemuck::bytes_of_mut(token).fill(u8::MAX);
-                    }
-                }
-                let max_logit = out.log_probabilities.first().copied();
-                out.log_sum_exp =
-                    row.log_softmax(max_logit, temperature.value_for_row(row_index), out.log_probabilities);
+        let mut remaining = LogSoftmaxOutputs {
+            rows: 0..rows,
+            k,
+            tokens: indices,
+            log_probabilities,
+            log_sum_exps: log_sum_exps.unwrap_or_default(),
+        };
+        tasks.extend((0..rows.div_ceil(rows_per_task)).map(|_| remaining.split_off(rows_per_task)));
+        cpu.for_each_part(&mut tasks, (rows * length) as u64, 1, |_, tasks| {
+            for out in tasks {
+                out.write(
+                    length,
+                    #[inline(always)]
+                    |row| (input.row(row, length), temperature.value_for_row(row)),
+                );
             }
         });
-        for (log_sum_exp, out) in log_sum_exps.into_iter().flatten().zip(&outputs) {
-            *log_sum_exp = out.log_sum_exp;
-        }
         Ok(())
-    }
-}
-
-/// The outputs of one row, grouped so that the rows can be distributed among threads.
-struct LogSoftmaxRowOutputs<'o, I> {
-    log_probabilities: &'o mut [f32],
-    tokens: &'o mut [I],
-    log_sum_exp: f32,
-}
-
-impl<I> Default for LogSoftmaxRowOutputs<'_, I> {
-    fn default() -> Self {
-        Self { log_probabilities: &mut [], tokens: &mut [], log_sum_exp: 0.0 }
     }
 }
