@@ -56,6 +56,34 @@ def test_sparsify(kind, dtype, dim):
     assert_same(kind, [given], [sparse(x, flags)])
 
 
+@pytest.mark.parametrize(
+    ("shape", "k", "dtype"),
+    [
+        ((3, 6, 5, 7), 2, "float32"),
+        ((40, 2, 2), 1, "int64"),
+        ((2, 16, 19), 16, "float16"),
+        ((2, 5, 9), 0, "float32"),
+        # On the CPU, these have several words of flags for each column, and several tasks or tiles for the threads.
+        ((9, 255, 17), 100, "int8"),
+        ((2, 9, 2100), 3, "float32"),
+    ],
+    ids=str,
+)
+def test_sparsify_channels(kind, shape, k, dtype):
+    x = keys(shape, dtype)
+    flags = kept(x, k, 1)
+    out = kind.put(np.ones_like(x))
+    results = sparsify(kind.put(x), k, 1, out=out), sparsify(kind.put(x), k, 1, flags=True)
+    assert_same(kind, results, [sparse(x, flags), flags])
+
+
+def test_sparsify_channels_with_a_mask_and_a_k_for_each_column(kind):
+    x, random = keys((3, 37, 21)), np.random.default_rng(0)
+    allowed, ks = random.random(x.shape) < 0.2, random.integers(9, size=(3, 21))
+    flags = kept(x, 8, 1, ks=ks, allowed=np.moveaxis(allowed, 1, -1))
+    assert_same(kind, [sparsify(kind.put(x), 8, 1, ks=kind.put(ks), mask=kind.put(allowed))], [sparse(x, flags)])
+
+
 @pytest.mark.parametrize("dim", [-1, 0, None])
 def test_sparsify_views(kind, dim):
     x = keys((5, 12))

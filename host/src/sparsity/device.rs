@@ -55,7 +55,7 @@ impl<'i, K: Key> Sparsifying<'i, '_, K, DeviceMemory> {
     ///
     /// If `launch_mode` is [`LaunchMode::Captured`], the conditions of [`Self::capture`] apply.
     unsafe fn enqueue(mut self, gpu: &Gpu, contract: Contract, launch_mode: LaunchMode) -> Result<(), Error> {
-        let shape @ SparsifyShape { rows, length, max_items, pitch, output_len } = self.validate()?;
+        let shape @ SparsifyShape { rows, length, max_items, pitch, output_len, .. } = self.validate()?;
         let spec = selection_spec(contract);
         if output_len == 0 {
             return gpu.check_capture_state(launch_mode);

@@ -1,8 +1,10 @@
 //! Sparsification in host memory. A selection lists the items to keep, which are then scattered into cleared
-//! rows. Calls that keep many keys use [`thresholds`](super::thresholds) instead.
+//! rows. Calls that keep many keys use [`thresholds`](super::thresholds) instead, and calls along an inner
+//! axis write their output as [`axis`](super::axis) describes.
 
-use super::{InputRows, SparseOutput, SparsifyShape, Sparsifying, selection_spec};
-use crate::call::Call;
+use super::axis::ColumnItems;
+use super::{InputRows, SparseOutput, SparsifyParams, SparsifyShape, Sparsifying, selection_spec};
+use crate::call::{Call, SegmentLayout};
 use crate::cpu::{Cpu, try_collect_vec, try_filled_vec};
 use crate::env::Engine;
 use crate::error::Error;
@@ -12,10 +14,11 @@ use crate::memory::HostMemory;
 use crate::plan::Plan;
 use crate::requirement::Contract;
 use crate::segments::Segments;
+use bytemuck::{cast_slice, cast_slice_mut};
 
 /// The selected items, in rows of `max_items`.
 struct SparsifyItems<K> {
-    /// Empty if the job writes flags.
+    /// Empty if the job writes flags, or selects along an inner axis.
     keys: Vec<K>,
     indices: Vec<u32>,
 }
@@ -42,9 +45,27 @@ impl_host_job! {
     fn run;
 }
 
-impl<K: Key> Sparsifying<'_, '_, K, HostMemory> {
+impl<'i, K: Key> Sparsifying<'i, '_, K, HostMemory> {
+    /// Returns the keys and their `[outer, length, inner]`, if the call selects along an inner axis.
+    fn axis_input(&self) -> Option<(&'i [K], [usize; 3])> {
+        let (true, InputRows::OutOfPlace(segments)) = (self.allows_axis, self.keys) else { return None };
+        let (keys, SegmentLayout::Axis { outer, length, inner, element_stride: 1, .. }, _) = segments.lower()
+        else {
+            return None;
+        };
+        Some((keys, [outer, length, inner].map(|size| size as usize)))
+    }
+
+    fn validate_on_host(&self) -> Result<SparsifyShape, Error> {
+        let Some((keys, [outer, length, inner])) = self.axis_input() else { return self.validate() };
+        // The array has the limits and the size of contiguous rows.
+        let rows = Segments::rows(keys, outer.saturating_mul(inner), length).erase_static_bound();
+        let shape = self.validate_with_dimensions(InputRows::OutOfPlace(rows).dimensions()?)?;
+        if shape.pitch == length { Ok(SparsifyShape { inner, ..shape }) } else { Err(Error::NotRows) }
+    }
+
     fn plan_on(&self, engine: &impl Engine<HostMemory>, contract: Contract) -> Result<Plan, Error> {
-        let (shape, spec) = (self.validate()?, selection_spec(contract));
+        let (shape, spec) = (self.validate_on_host()?, selection_spec(contract));
         if shape.uses_thresholds() {
             return self.plan_with_thresholds(engine, &spec, shape);
         }
@@ -53,15 +74,23 @@ impl<K: Key> Sparsifying<'_, '_, K, HostMemory> {
     }
 
     fn run_on(self, engine: &impl Engine<HostMemory>, contract: Contract) -> Result<(), Error> {
-        let (shape, spec) = (self.validate()?, selection_spec(contract));
+        let (shape, spec) = (self.validate_on_host()?, selection_spec(contract));
         if shape.uses_thresholds() {
             return self.run_with_thresholds(engine, &spec, shape);
         }
         let ((), SparsifyItems { keys, indices }) =
             self.with_item_buffers(shape, |call| engine.run(call, &spec))?;
-        match self.out {
-            SparseOutput::Keys(out) => scatter(&engine.cpu_engine(), shape, &indices, |slot| keys[slot], out),
-            SparseOutput::Flags(out) => scatter(&engine.cpu_engine(), shape, &indices, |_| 1, out),
+        let cpu = engine.cpu_engine();
+        match (self.axis_input(), self.out) {
+            (None, SparseOutput::Keys(out)) => scatter(&cpu, shape, &indices, |slot| keys[slot], out),
+            (None, SparseOutput::Flags(out)) => scatter(&cpu, shape, &indices, |_| 1, out),
+            (Some((input, _)), SparseOutput::Keys(out)) => {
+                let keys = Some(cast_slice::<K, K::Ordered>(input));
+                ColumnItems { shape, indices: &indices, keys }.write(&cpu, cast_slice_mut(out))
+            }
+            (Some(_), SparseOutput::Flags(out)) => {
+                ColumnItems { shape, indices: &indices, keys: None }.write(&cpu, out)
+            }
         }
     }
 
@@ -72,12 +101,12 @@ impl<K: Key> Sparsifying<'_, '_, K, HostMemory> {
         shape: SparsifyShape,
         use_call: impl FnOnce(Call<'_, '_, K, HostMemory>) -> Result<T, Error>,
     ) -> Result<(T, SparsifyItems<K>), Error> {
-        let SparsifyShape { rows, max_items, .. } = shape;
-        let mut keys =
-            try_filled_vec(K::zeroed(), if self.params.writes_keys { rows * max_items } else { 0 })?;
+        let SparsifyShape { rows, inner, max_items, .. } = shape;
+        // Along an axis, the kept keys are copied straight from the input.
+        let params = SparsifyParams { writes_keys: self.params.writes_keys && inner == 1, ..self.params };
+        let mut keys = try_filled_vec(K::zeroed(), if params.writes_keys { rows * max_items } else { 0 })?;
         let mut indices = try_filled_vec(ABSENT_INDEX, rows * max_items)?;
-        let call =
-            self.params.with_item_outputs(self.selection_call(shape), max_items, &mut keys, &mut indices);
+        let call = params.with_item_outputs(self.selection_call(shape), max_items, &mut keys, &mut indices);
         let result = use_call(call)?;
         Ok((result, SparsifyItems { keys, indices }))
     }
@@ -113,7 +142,7 @@ fn scatter<T: Key>(
     value: impl Fn(usize) -> T + Send + Sync,
     out: &mut [T],
 ) -> Result<(), Error> {
-    let SparsifyShape { rows, length, max_items, pitch, output_len } = shape;
+    let SparsifyShape { rows, length, max_items, pitch, output_len, .. } = shape;
     let mut out_rows = try_collect_vec(out[..output_len].chunks_mut(pitch.max(1)).take(rows))?;
     let rows_per_task = rows.div_ceil(4 * cpu.threads());
     cpu.for_each_part(&mut out_rows, (rows * length) as u64, rows_per_task, |first_row, out_rows| {

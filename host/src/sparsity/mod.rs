@@ -25,6 +25,7 @@
 //! each row and uses it as a threshold. This applies if the rows have at least 256 keys and `k` can be 1/16
 //! of a row or more, or 1/64 for long rows.
 
+mod axis;
 #[cfg(feature = "gpu")]
 mod device;
 mod host;
@@ -94,6 +95,8 @@ pub struct Sparsifying<'i, 'o, K: Key, M: Memory> {
     out: SparseOutput<'o, K, M>,
     /// The row stride of the output, if the caller has set one.
     pitch: Option<usize>,
+    /// Whether the keys may be segments [along an axis](Self::allow_host_axis).
+    allows_axis: bool,
     workspace: Option<M::ViewMut<'o, u8>>,
 }
 
@@ -116,6 +119,9 @@ enum SparseOutput<'o, K: Key, M: Memory> {
 struct SparsifyShape {
     rows: usize,
     length: usize,
+    /// The number of rows that are interleaved in the keys and in the output. It is 1 unless the call selects
+    /// along an inner axis.
+    inner: usize,
     /// The maximum number of keys that a row keeps.
     max_items: usize,
     /// The row stride of the output. It is at least `length`.
@@ -134,7 +140,7 @@ impl<'i, 'o, K: Key, M: Memory> Sparsifying<'i, 'o, K, M> {
         let writes_keys = matches!(out, SparseOutput::Keys(_));
         let params =
             SparsifyParams { direction, nan_order: NanOrder::default(), by_magnitude: false, writes_keys };
-        Self { params, keys, k, mask: None, out, pitch: None, workspace: None }
+        Self { params, keys, k, mask: None, out, pitch: None, allows_axis: false, workspace: None }
     }
 
     /// Restricts the selection to keys whose bit is set, like [`Request::mask`](crate::Request::mask).
@@ -176,9 +182,21 @@ impl<'i, 'o, K: Key, M: Memory> Sparsifying<'i, 'o, K, M> {
         Self { workspace: Some(bytes.into_view_mut()), ..self }
     }
 
+    /// Makes a call on host memory accept [`Segments::axis`](crate::Segments::axis) of a contiguous array. The
+    /// output then has the shape of that array, and its pitch must not exceed the length of the axis. This
+    /// method exists for the Python package, and may change.
+    #[doc(hidden)]
+    pub fn allow_host_axis(self) -> Self {
+        Self { allows_axis: true, ..self }
+    }
+
     /// Runs the checks that read no buffer, and therefore apply to both host and device memory.
     fn validate(&self) -> Result<SparsifyShape, Error> {
-        let [rows, length] = self.keys.dimensions()?;
+        self.validate_with_dimensions(self.keys.dimensions()?)
+    }
+
+    /// Works like [`validate`](Self::validate), for keys that have already been checked.
+    fn validate_with_dimensions(&self, [rows, length]: [usize; 2]) -> Result<SparsifyShape, Error> {
         let max_items = checked_max_k(self.k, rows)?.min(length);
         let pitch = self.pitch.unwrap_or(length);
         check_mask_size(self.mask, rows, DeclaredLengths::Exactly(length))?;
@@ -190,7 +208,7 @@ impl<'i, 'o, K: Key, M: Memory> Sparsifying<'i, 'o, K, M> {
         check_buffer_len(BufferName::Sparse, output_len, buffer_len)?;
         // The pitch of a single row is not validated, so it must not be used.
         let pitch = if rows > 1 { pitch } else { length };
-        Ok(SparsifyShape { rows, length, max_items, pitch, output_len: output_len as usize })
+        Ok(SparsifyShape { rows, length, inner: 1, max_items, pitch, output_len: output_len as usize })
     }
 }
 

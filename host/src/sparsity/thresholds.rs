@@ -32,7 +32,8 @@ impl SparsifyShape {
         // Long rows switch at a smaller `k`, since their candidates take several times the memory of the
         // items.
         let max_keys_per_item = if self.length >= MIN_LEN_FOR_HISTOGRAMS { 64 } else { 16 };
-        self.length >= 256
+        self.inner == 1
+            && self.length >= 256
             && self.max_items >= self.length / max_keys_per_item
             && self.rows * self.max_items >= 1 << 16
     }

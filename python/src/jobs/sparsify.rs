@@ -2,7 +2,7 @@
 
 use super::{KeyRanking, KeySource, MaskedRows, aliased_rows};
 use crate::argument::{Argument, NamedArguments, Object};
-use crate::array::{Array, Dims};
+use crate::array::{Array, Device, Dims};
 use crate::buffer::{BorrowableMemory, Buffer};
 use crate::dtype::{self, with_type};
 use crate::error::{catch_panic, to_py_err};
@@ -10,11 +10,18 @@ use crate::framework::Framework;
 use crate::inputs::{CallInputs, DtypeRule, MaskedKeys, RowTable, append_dim, element_count, lower_with_max};
 use crate::output::{OutputLayout, OutputTarget, PreparedOutput, common_pitch};
 use crate::topk::keys::{LargeKPolicy, checked_dim_and_k};
+use crate::topk::rows::outer_length_inner;
+use cluster_topk::args::LoweredArg;
 use cluster_topk::partial_checks::check_shape_limits;
+use cluster_topk::segments::IntoSegments;
 use cluster_topk::sparsity::{self, Sparsifying};
-use cluster_topk::{Key, KeyType};
+use cluster_topk::{Key, KeyType, Segments};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
+
+/// Up to this length, the CPU reads and writes rows along an inner dimension in place. Longer rows are made
+/// contiguous, which lets the engine keep a large part of them without listing the items.
+const MAX_AXIS_LEN: usize = 255;
 
 /// Returns the sparse array, or a boolean array if the argument `flags` is true.
 #[pyfunction]
@@ -85,6 +92,8 @@ pub(crate) fn sparsify<'py>(
             })
         };
 
+        let supports_axis = !is_flattened && x.device == Device::Cpu && (2..=MAX_AXIS_LEN).contains(&length);
+
         // Without per-row arguments, the order of the rows does not matter. Processing them in memory order
         // avoids copying the keys and the result.
         if needs_format
@@ -92,18 +101,30 @@ pub(crate) fn sparsify<'py>(
             && ks.is_none()
             && mask.is_none()
             && let Some(out) = &out
-            && let Some((keys, buffer)) = dense_rows(&x, dim).zip(dense_rows(out, dim))
+            && let Some((keys, buffer)) = dense_buffer(&x).zip(dense_buffer(out))
             && x.strides == out.strides
+            && let Some(inner) = x.merged_stride(dim..dim + 1).filter(|&inner| inner > 0)
+            && (inner == 1 || supports_axis)
+            && let Some(outer) = key_count.checked_div(length * inner)
         {
-            run(
-                KeySource::OutOfPlace(MaskedRows::contiguous(keys, key_count / length, length)),
-                buffer,
-                length,
-            )?;
+            run(SparsifySource::Axis(keys, [outer, length, inner]), buffer, length)?;
             return Ok(flags.map_or_else(|| out.object.clone(), |flags| flags.value));
         }
 
-        // The engine works along the last dimension, so any other `dim` is moved to the end.
+        let axis_shape @ [_, _, inner] = outer_length_inner(&keys_shape, dim);
+        if supports_axis
+            && inner > 1
+            && let Some(keys) = x.contiguous_buffer
+        {
+            let target = out.map_or(OutputTarget::New, OutputTarget::Provided);
+            let layout = OutputLayout { shape: &shape, moved_dim: None, pitch: None, superset: None };
+            let output = PreparedOutput::prepare(inputs, target, (layout, output_dtype), None, keys)?;
+            run(SparsifySource::Axis(keys, axis_shape), output.buffer, length)?;
+            let result = output.finish(&framework)?;
+            return Ok(flags.map_or(result, |flags| flags.value));
+        }
+
+        // Otherwise, the engine works along the last dimension, so any other `dim` is moved to the end.
         let is_moved = dim < batch_shape.len();
         if !writes_flags
             && !is_moved
@@ -113,7 +134,7 @@ pub(crate) fn sparsify<'py>(
                 aliased_rows(&x, out).filter(|&(buffer, _)| !inputs.overlaps(buffer))
         {
             run(
-                KeySource::InPlace([key_count / length.max(1), length]),
+                SparsifySource::Rows(KeySource::InPlace([key_count / length.max(1), length])),
                 buffer,
                 if is_flattened { key_count } else { pitch },
             )?;
@@ -140,20 +161,29 @@ pub(crate) fn sparsify<'py>(
             None,
             keys.buffer,
         )?;
-        run(KeySource::OutOfPlace(keys), output.buffer, pitch.unwrap_or(length))?;
+        run(SparsifySource::Rows(KeySource::OutOfPlace(keys)), output.buffer, pitch.unwrap_or(length))?;
         let result = output.finish(&framework)?;
         Ok(flags.map_or(result, |flags| flags.value))
     })
 }
 
-/// Returns the memory of `array` if it has no gaps, and if each row along `dim` is contiguous.
-fn dense_rows(array: &Array<'_>, dim: usize) -> Option<Buffer> {
-    array.buffer.filter(|buffer| buffer.len == element_count(&array.shape) && array.strides[dim] == 1)
+/// Returns the memory of `array` if it has no gaps.
+fn dense_buffer(array: &Array<'_>) -> Option<Buffer> {
+    array.buffer.filter(|buffer| buffer.len == element_count(&array.shape))
+}
+
+/// Where a `sparsify` call reads its keys.
+#[derive(Clone, Copy)]
+enum SparsifySource {
+    Rows(KeySource),
+    /// The rows run along the middle dimension of a contiguous array of this shape, in both the keys and the
+    /// output. On a GPU, the last dimension must have size 1.
+    Axis(Buffer, [usize; 3]),
 }
 
 /// The buffers and options of one `sparsify` call.
 struct SparsifyCall {
-    source: KeySource,
+    source: SparsifySource,
     ranking: KeyRanking,
     k: usize,
     ks: Option<Buffer>,
@@ -176,22 +206,45 @@ impl SparsifyCall {
         let KeyRanking { direction, nans, by_magnitude, .. } = self.ranking;
         // SAFETY: the caller guarantees that `ks` stays readable in `M`.
         let k = unsafe { lower_with_max::<M>(self.ks, self.k) };
-        // SAFETY: the caller guarantees that the keys stay readable in `M`, and are of type `K`.
-        let keys = |rows: MaskedRows| unsafe { rows.as_segments_and_mask::<K, M>() }.0;
-        // SAFETY: the caller guarantees exclusive access to the output. This closure is used only for an
-        // output of `K`s.
-        let out = || unsafe { M::borrow_output::<K>(self.out) };
         let call = match self.source {
-            KeySource::OutOfPlace(rows) if self.writes_flags => {
-                // SAFETY: the caller guarantees exclusive access to the output, which holds bytes in this
-                // case.
-                sparsity::flag_best(direction, keys(rows), k, unsafe { M::borrow_output(self.out) })
+            SparsifySource::Rows(KeySource::OutOfPlace(rows)) => {
+                // SAFETY: the caller guarantees that the keys stay readable in `M`, and are of type `K`.
+                let (keys, _) = unsafe { rows.as_segments_and_mask::<K, M>() };
+                // SAFETY: the caller guarantees the conditions for the output.
+                unsafe { self.to_out_of_place_job(keys, k) }
             }
-            KeySource::OutOfPlace(rows) => sparsity::sparsify(direction, keys(rows), k, out()),
-            KeySource::InPlace(shape) => sparsity::sparsify_in_place(direction, out(), shape, k),
+            SparsifySource::Axis(keys, shape) => {
+                // SAFETY: the caller guarantees that the keys stay readable in `M`, and are of type `K`.
+                let keys = Segments::axis(unsafe { M::borrow_input::<K>(keys) }, shape);
+                // SAFETY: the caller guarantees the conditions for the output.
+                unsafe { self.to_out_of_place_job(keys, k) }.allow_host_axis()
+            }
+            SparsifySource::Rows(KeySource::InPlace(shape)) => {
+                // SAFETY: the caller guarantees exclusive access to the output, which holds the keys.
+                sparsity::sparsify_in_place(direction, unsafe { M::borrow_output::<K>(self.out) }, shape, k)
+            }
         };
         // SAFETY: the caller guarantees that the mask stays readable in `M`.
         let call = if let Some(mask) = self.mask { call.mask(unsafe { mask.as_mask() }) } else { call };
         if by_magnitude { call.by_magnitude() } else { call }.nan_order(nans).output_pitch(self.pitch)
+    }
+
+    /// Builds the job that reads `keys`, without its options.
+    ///
+    /// # Safety
+    ///
+    /// The output must meet the conditions of [`to_job`](Self::to_job).
+    unsafe fn to_out_of_place_job<'a, K: Key, M: BorrowableMemory>(
+        &self,
+        keys: impl IntoSegments<'a, Key = K, Memory = M>,
+        k: LoweredArg<'a, M>,
+    ) -> Sparsifying<'a, 'a, K, M> {
+        if self.writes_flags {
+            // SAFETY: the caller guarantees exclusive access to the output, which holds bytes in this case.
+            sparsity::flag_best(self.ranking.direction, keys, k, unsafe { M::borrow_output(self.out) })
+        } else {
+            // SAFETY: the caller guarantees exclusive access to the output, which holds `K`s in this case.
+            sparsity::sparsify(self.ranking.direction, keys, k, unsafe { M::borrow_output::<K>(self.out) })
+        }
     }
 }
