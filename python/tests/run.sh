@@ -40,7 +40,7 @@ for kind in "${kinds[@]}"; do
     torch*) jobs+=("$kind test_torch_modes.py "{"compiled and transform","compiled and not transform","exported and not compiled","not compiled and not exported"} "$kind "{test_torch_log_softmax.py,test_torch_inference_arguments.py,test_torch_routing.py,test_torch_sparse.py,test_torch_training.py,test_torch_lean.py,test_torch_distributed.py}) ;;
     cupy) jobs+=("$kind test_cupy.py") ;;
     esac
-    jobs+=("$kind "{"test_topk.py key_types","test_topk.py not key_types",test_options.py,test_errors.py,test_messages.py,test_broadcast.py,test_jobs.py,test_filter.py,test_slices.py,test_views.py,test_select.py,test_servers.py,test_conversions.py,test_misreadings.py,test_draws.py,test_token_ids.py,test_log_softmax.py,test_memory.py,test_lists_on_gpus.py,test_merging.py,test_listed_masks.py,test_starts.py,test_option_table.py})
+    jobs+=("$kind "{"test_topk.py key_types","test_topk.py not key_types",test_options.py,test_errors.py,test_messages.py,test_broadcast.py,test_jobs.py,test_filter.py,test_slices.py,test_views.py,test_select.py,test_servers.py,test_conversions.py,test_misreadings.py,test_draws.py,test_token_ids.py,test_log_softmax.py,test_memory.py,test_lists_on_gpus.py,test_merging.py,test_listed_masks.py,test_starts.py,test_columns.py,test_option_table.py})
 done
 
 job() { # job "KINDS FILE [KEYWORDS]"

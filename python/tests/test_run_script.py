@@ -9,6 +9,8 @@ from conftest import ADAPTERS
 TUNING = ("emulated_tuning", "emulated_tuning_judge", "emulated_tuning_rules")
 NOT_FOR_A_GPU = (
     "emulated",
+    "emulated_cluster_width",
+    "emulated_columns",
     "emulated_cooperation",
     "emulated_graphs",
     "emulated_jax",
