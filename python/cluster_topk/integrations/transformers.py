@@ -170,7 +170,7 @@ def _with_our_warpers(original: Callable[..., Any], *args: Any, **kwargs: Any) -
 def _warper_matches(ours: Any, original: type) -> bool:
     """Returns whether our warper class supports the constructor and the `__call__` of `original`, and warns if not."""
     settings = inspect.signature(original)
-    if list(settings.parameters) != [ours._FILTER_PARAMETER, "filter_value", "min_tokens_to_keep"]:
+    if list(settings.parameters) != [_FILTER_PARAMETERS[ours], "filter_value", "min_tokens_to_keep"]:
         log_fallback(original.__name__, ours, f"its settings are unknown, {settings}")
         return False
     return signature_matches(original.__name__, ours.__call__, original.__call__)
@@ -187,25 +187,21 @@ def _warp(warper: Any, original: Callable[..., Any], input_ids: Tensor, scores: 
 
 
 class TopKLogitsWarper(transformers.TopKLogitsWarper):
-    _FILTER_PARAMETER = "top_k"
-
     def __call__(self, input_ids: Tensor, scores: Tensor) -> Any:
         return _warp(self, super().__call__, input_ids, scores, k=min(self.top_k, scores.shape[-1]), keep_ties=True)
 
 
 class TopPLogitsWarper(transformers.TopPLogitsWarper):
-    _FILTER_PARAMETER = "top_p"
-
     def __call__(self, input_ids: Tensor, scores: Tensor) -> Any:
         return _warp(self, super().__call__, input_ids, scores, top_p=self.top_p)
 
 
 class MinPLogitsWarper(transformers.MinPLogitsWarper):
-    _FILTER_PARAMETER = "min_p"
-
     def __call__(self, input_ids: Tensor, scores: Tensor) -> Any:
         return _warp(self, super().__call__, input_ids, scores, min_p=float(self.min_p))
 
 
+# The first constructor parameter of each of our warpers.
+_FILTER_PARAMETERS = {TopKLogitsWarper: "top_k", TopPLogitsWarper: "top_p", MinPLogitsWarper: "min_p"}
 # Maps each warper class of transformers to our subclass.
-_WARPERS = {ours.__base__: ours for ours in (TopKLogitsWarper, TopPLogitsWarper, MinPLogitsWarper)}
+_WARPERS = {ours.__base__: ours for ours in _FILTER_PARAMETERS}
