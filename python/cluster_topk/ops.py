@@ -4,4 +4,4 @@ The package's functions do this themselves when they need to. Import this module
 that uses the operators, or to name an operator in the policy of a selective checkpoint.
 """
 
-from ._functions import operators as _operators  # noqa: F401
+from ._functions import result_types as _result_types  # noqa: F401

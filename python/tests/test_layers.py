@@ -95,7 +95,7 @@ def test_the_root_has_only_public_modules_and_those_that_pickles_name():
 
 def test_no_modules_import_each_other():
     graph = {module: imports(path) for module, path in MODULES.items()}
-    assert "cluster_topk._functions.operators" in graph["cluster_topk._functions.dispatch"], (
+    assert "cluster_topk._functions.result_types" in graph["cluster_topk._functions.lazy"], (
         "imports within functions count"
     )
     TopologicalSorter(graph).prepare()

@@ -1,4 +1,1 @@
-"""The checks and conversions of a call's arguments, for every way and every framework.
-
-The native module takes plain numbers and arrays itself. It leaves all other numbers, lists and booleans to these files.
-"""
+"""Checks and converts the arguments of a call, for every dispatch path and every framework."""

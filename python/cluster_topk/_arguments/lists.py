@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 from .. import _native
-from .._torch.probes import is_compiling, is_symbol, is_traced_numpy_number
-from .scalars import expect_readable, has_bools, is_bool, wrong_class, wrong_dtype
+from .._torch.probes import is_compiling, is_traced_numpy_number
+from .scalars import converts_to, expect_readable, has_bools, wrong_class, wrong_dtype
 
 if TYPE_CHECKING:
     from .._frameworks import Framework
@@ -50,19 +50,6 @@ def leaves_of(numbers: Any) -> list[Any]:
     if not isinstance(numbers, (list, tuple)):
         return [numbers]
     return [leaf for each in numbers for leaf in leaves_of(each)]
-
-
-def converts_to(dtype: str, leaf: Any) -> bool:
-    """Stricter than the frameworks, which would cut off a fraction, and read a number from a text or a bool."""
-    if dtype == "bool":
-        return is_bool(leaf)
-    if has_bools(leaf):
-        return False
-    if dtype == "float32":
-        return isinstance(leaf, (int, float)) or hasattr(leaf, "__float__")
-    if isinstance(leaf, int) or is_symbol(leaf):
-        return True
-    return hasattr(leaf, "__index__") and "int" in str(getattr(leaf, "dtype", "int"))
 
 
 def _signed(numbers: Any, wraps: bool) -> Any:

@@ -10,13 +10,18 @@ from .. import _native
 from .._torch.probes import holds
 from .lists import are_words, shape_of
 from .scalars import expect_readable, is_integer, plain_integer, wrong_class, wrong_dtype
-from .shapes import broadcasts
 from .shifted import from_begins
 
 if TYPE_CHECKING:
     from .._frameworks import Framework
 
 _WORDS = ("int32", "uint32")
+
+
+def broadcasts(given: Sequence[int], shape: Sequence[int]) -> bool:
+    """As in torch and NumPy, the last dimensions line up."""
+    extra = len(shape) - len(given)
+    return extra >= 0 and all(one in (1, shape[extra + place]) for place, one in enumerate(given))
 
 
 def words(framework: Framework, allowed: Any) -> Any:

@@ -1,27 +1,41 @@
-"""Numbers, flags and words. In a trace a number may be a symbol, and a comparison would put a condition on it."""
+"""Checks and converts the scalar arguments of all functions. Each job has a table with the parser of each scalar.
+
+The operator and sharded paths get their arguments from `parse`, and do not check them again. The direct and gradient
+paths skip `parse` to save time: the native module reads plain Python values itself, and calls `bits`, `number` or
+`flag` for any other value. Ranges and allowed strings are left to the native module on every path.
+
+While torch traces a call, a number may be a symbol. Comparing it would add a guard to the trace.
+"""
 
 import sys
+from collections.abc import Callable, Mapping
 from operator import index
-from typing import Any
+from typing import Any, Literal
 
+from .. import _native
 from .._torch.probes import (
     as_tensor,
     holds,
-    is_bool_tensor,
+    is_compiling,
     is_float_symbol,
     is_open,
     is_symbol,
     is_tensor,
     is_traced_numpy_number,
 )
-from .float_mode import to_float
+
+# Takes an argument's name and value, and returns the value as a plain Python object or a symbol.
+Parser = Callable[[str, Any], Any]
+Parsers = Mapping[str, Parser]
+Among = Literal["survivors", "vocabulary"]
 
 # The greatest `k` of a function that allows one above the length of the rows.
 MOST_K = 2**31 - 1
 # None stands for these if a call leaves them out, since `x` may come as `input`.
 _REQUIRED = ("x", "logits", "k")
-# Each is a number, or an array or a list with one for each row.
-_FOR_ALL_OR_EACH = ("seed", "position", "temperature", "min_p", "top_p", "index_offsets")
+FLOATS = ("temperature", "min_p", "top_p")
+# The parameters of sampling that take a scalar, or an array or list with one value per row.
+PARAMETERS = ("seed", "position", *FLOATS)
 
 
 def wrong_class(name: str, value: Any, required: str) -> TypeError:
@@ -30,13 +44,15 @@ def wrong_class(name: str, value: Any, required: str) -> TypeError:
     return TypeError(f"{name} is of {type(value)}: it must be {required}")
 
 
-def not_an_array(name: str, value: Any) -> TypeError:
-    """For the first array of a call, which may be of any framework."""
-    return wrong_class(name, value, "an array of torch, NumPy or CuPy")
-
-
 def wrong_dtype(name: str, x: Any, required: str) -> TypeError:
     return TypeError(f"{name} has the dtype {x.dtype}: it must be {required}")
+
+
+def unsupported_dtensor(name: str) -> TypeError:
+    return TypeError(
+        f"{name} is a DTensor, which only topk, select, sample, log_softmax_topk and route take, and only if "
+        "their first argument is one: pass its to_local() for this rank's part, or its full_tensor()"
+    )
 
 
 def are_several(value: Any) -> bool:
@@ -47,7 +63,7 @@ def are_several(value: Any) -> bool:
 def _not_a_number(name: str, value: Any, required: str) -> TypeError:
     if name == "k" and are_several(value):
         required += ". For a k of each row pass them as ks, and the largest of them as k"
-    elif name in _FOR_ALL_OR_EACH and are_several(value):
+    elif name in (*PARAMETERS, "index_offsets") and are_several(value):
         required += ", or have one for each row as a list or an array"
     elif has_bools(value):
         required += ", not a bool"
@@ -106,10 +122,12 @@ def has_bools(value: Any) -> bool:
         return isinstance(value, bool)
     if is_traced_numpy_number(value):
         value = as_tensor(value)
-    return is_bool_tensor(value) if is_tensor(value) else str(getattr(value, "dtype", None)) == "bool"
+    return str(getattr(value, "dtype", None)) in ("bool", "torch.bool")
 
 
 def flag(name: str, value: Any) -> bool:
+    if type(value) is bool:
+        return value
     if not is_bool(value):
         raise wrong_class(name, value, "a bool")
     return bool(value)
@@ -137,11 +155,29 @@ def is_integer(value: Any) -> bool:
 
 
 def any_integer(name: str, value: Any) -> Any:
+    if type(value) is int:
+        return value
     value = plain_integer(value)
     if not is_integer(value):
         expect_readable(name, value)
         raise _not_a_number(name, value, "an integer")
     return value
+
+
+def converts_to(dtype: str, leaf: Any) -> bool:
+    """Returns whether a list for an array of `dtype` may contain the scalar `leaf`.
+
+    This is stricter than the frameworks, which would truncate a fraction, and read a string or a bool as a number.
+    """
+    if dtype == "bool":
+        return is_bool(leaf)
+    if has_bools(leaf):
+        return False
+    if dtype == "float32":
+        return isinstance(leaf, (int, float)) or hasattr(leaf, "__float__")
+    if isinstance(leaf, int) or is_symbol(leaf):
+        return True
+    return hasattr(leaf, "__index__") and "int" in str(getattr(leaf, "dtype", "int"))
 
 
 def _too_large(name: str) -> OverflowError:
@@ -150,18 +186,37 @@ def _too_large(name: str) -> OverflowError:
 
 def bits(name: str, value: Any) -> Any:
     """An integer of 64 bits, with or without a sign."""
+    # `holds` is slow. It is needed only for symbols, which the compiler shows as ints.
+    if type(value) is int and not is_compiling() and -(2**63) <= value < 2**64:
+        return value
     value = any_integer(name, value)
     if isinstance(value, int) and (holds(value < -(2**63)) or holds(value >= 2**64)):
         raise _too_large(name)
     return value
 
 
-def integer(name: str, value: Any) -> Any:
-    """An integer that int64 can hold."""
-    value = bits(name, value)
+def _expect_int64(name: str, value: Any) -> Any:
     if type(value) is int and holds(value >= 2**63):
         raise ValueError(f"{name} is {value}: int64 cannot hold it")
     return value
+
+
+def integer(name: str, value: Any) -> Any:
+    return _expect_int64(name, bits(name, value))
+
+
+def _signed_bits(name: str, value: Any) -> Any:
+    """Returns the int64 that has the bits of a 64-bit integer, because torch's operators take no unsigned ones."""
+    value = bits(name, value)
+    return value - 2**64 if type(value) is int and holds(value >= 2**63) else value
+
+
+def _to_float(value: Any) -> Any:
+    """Returns `float(value)`, without flushing a subnormal NumPy scalar to zero."""
+    # Other classes may call into torch. Its worker threads could start then, and would inherit our mode for good.
+    if not is_compiling() and type(value).__module__ == "numpy":
+        return _native.call_in_default_float_mode(lambda: float(value))
+    return float(value)
 
 
 def number(name: str, value: Any) -> Any:
@@ -172,7 +227,7 @@ def number(name: str, value: Any) -> Any:
     has_method = isinstance(value, (int, float)) or hasattr(value, "__float__") or hasattr(value, "__index__")
     try:
         if has_method and not isinstance(value, (str, bytes)) and not has_bools(value):
-            return to_float(value)
+            return _to_float(value)
     except OverflowError:
         raise _too_large(name) from None
     except TypeError:
@@ -180,6 +235,106 @@ def number(name: str, value: Any) -> Any:
     raise _not_a_number(name, value, "a number")
 
 
-def word(value: Any) -> str:
-    """A string. The native module checks it, and names the allowed ones."""
+def _string(name: str, value: Any) -> str:
     return value if isinstance(value, str) else str(value)
+
+
+def parameter(name: str, value: Any) -> Any:
+    """Parses one of `PARAMETERS`. Tensors, lists and the NumPy scalars of compiled code are returned unchanged."""
+    if type(value) not in (int, float):
+        if is_traced_numpy_number(value) or isinstance(value, (list, tuple)) or is_tensor(value):
+            return value
+        # This is an array of another framework. NumPy's scalars have `__dlpack__` too, but no length.
+        if hasattr(value, "__dlpack__") and hasattr(value, "__len__"):
+            raise wrong_class(name, value, "of <class 'torch.Tensor'>")
+    return number(name, value) if name in FLOATS else _signed_bits(name, value)
+
+
+def _optional(parser: Parser) -> Parser:
+    return lambda name, value: None if value is None else parser(name, value)
+
+
+# The fills and `index_offsets` depend on the call's arrays, so `parse_call` or the native module parses them.
+SELECTION_PARSERS: Parsers = {
+    "k": bits,
+    "dim": integer,
+    **dict.fromkeys(("largest", "sorted"), flag),
+    **dict.fromkeys(("max_length", "always_first", "always_last", "page_size"), _optional(bits)),
+    **dict.fromkeys(("skip_negative_infinity", "by_magnitude"), _optional(flag)),
+    **dict.fromkeys(("nans", "determinism", "tie_break", "order"), _optional(_string)),
+    "next_n": _optional(integer),
+}
+_FILTERS: Parsers = {**dict.fromkeys(PARAMETERS, parameter), "k": _optional(_signed_bits), "top_p_among": _string}
+FILTER_PARSERS: Parsers = {**_FILTERS, "keep_ties": flag}
+SAMPLE_PARSERS: Parsers = {**_FILTERS, "id_offset": integer, "survivors": flag, "log_probabilities": _optional(_string)}
+LOG_SOFTMAX_PARSERS: Parsers = {"k": bits, "temperature": parameter}
+ROUTE_PARSERS: Parsers = {
+    **dict.fromkeys(("k", "groups", "best_groups"), bits),
+    **dict.fromkeys(("activation", "group_score"), _string),
+    **dict.fromkeys(("weight_sum", "weight_factor"), _optional(number)),
+    "select_by_logits": flag,
+}
+MERGE_PARSERS: Parsers = {"k": bits, "largest": flag, "by_magnitude": flag, "nans": _string}
+SPARSIFY_PARSERS: Parsers = {**MERGE_PARSERS, "tie_break": _string, "dim": _optional(bits), "flags": flag}
+PACKED_PARSERS: Parsers = {
+    **MERGE_PARSERS,
+    **dict.fromkeys(("tie_break", "order"), _string),
+    **dict.fromkeys(("size", "max_length"), _optional(bits)),
+    "global_indices": flag,
+}
+
+
+def parse(parsers: Parsers, arguments: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns `arguments` with each scalar checked and converted. Arguments without a parser are unchanged."""
+    return {name: parsers[name](name, value) if name in parsers else value for name, value in arguments.items()}
+
+
+def parse_for_operator(parsers: Parsers, arguments: Mapping[str, Any]) -> dict[str, Any]:
+    """Like `parse`, but also rejects the integers that torch's operators cannot take."""
+    return {
+        name: _expect_int64(name, parsers[name](name, value)) if name in parsers else value
+        for name, value in arguments.items()
+    }
+
+
+def top_k_arguments(k: Any, ks: Any, max_k: Any) -> dict[str, Any]:
+    """The arguments by name, if they fit together."""
+    if k is not None and not isinstance(k, int) and are_several(k):
+        raise wrong_class("k", k, "one integer for all rows. For a k of each row pass them as ks, in its place")
+    if k is not None and ks is not None:
+        raise TypeError("k and ks are both given: pass one of them. A bound of ks, which is faster on a GPU, is max_k")
+    if max_k is not None:
+        if ks is None:
+            raise TypeError("max_k is given without ks, of which it is the bound: for all rows alike pass k")
+        max_k = any_integer("max_k", max_k)
+        if holds(max_k < 1) or holds(max_k > MOST_K):
+            raise ValueError(f"max_k is {max_k}: it must be from 1 to {MOST_K}, or None")
+    return {"k": k, "ks": ks, "max_k": max_k}
+
+
+def filter_arguments(temperature: Any, min_p: Any, top_p: Any, top_p_among: Among) -> dict[str, Any]:
+    """The arguments by name. In place of None stands the number that turns that filter off."""
+    return {
+        "top_p_among": top_p_among,
+        "temperature": 1.0 if temperature is None else temperature,
+        "min_p": 0.0 if min_p is None else min_p,
+        "top_p": 1.0 if top_p is None else top_p,
+    }
+
+
+def checked_best_groups(groups: Any, best_groups: Any) -> Any:
+    if best_groups is not None:
+        return best_groups
+    groups = any_integer("groups", groups)
+    if holds(groups > 1):
+        raise ValueError("groups needs best_groups: how many of the groups are selected for a token")
+    return 1
+
+
+def checked_min_tokens(given: Any) -> Any:
+    if given is None:
+        return 0
+    given = any_integer("min_tokens_to_keep", given)
+    if holds(given < 0):
+        raise ValueError(f"min_tokens_to_keep is {given}: it must not be negative")
+    return given

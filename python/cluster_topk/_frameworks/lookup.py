@@ -3,7 +3,7 @@
 import sys
 from typing import Any
 
-from .._arguments.scalars import not_an_array
+from .._arguments.scalars import wrong_class
 from .._torch.probes import is_compiling, is_tensor
 from .base import Framework, Way
 from .cupy import CuPy
@@ -26,7 +26,7 @@ def _detect_framework(name: str, x: Any) -> Framework:
             return FRAMEWORKS.setdefault(array_class, framework_class(module))
     if (jax := sys.modules.get("jax")) and issubclass(array_class, (jax.Array, jax.core.Tracer)):
         raise TypeError(f"{name} is an array of JAX: the only function that takes one is cluster_topk.jax.top_k")
-    raise not_an_array(name, x)
+    raise wrong_class(name, x, "an array of torch, NumPy or CuPy")
 
 
 # The cached framework of each array class. `torch.compile` must not trace a lookup in this cache, or it would recompile

@@ -1,49 +1,123 @@
-"""The way of a job to the native module."""
+"""Describes each job, and runs it on the dispatch path that a call needs. `_torch/__init__.py` explains the paths.
 
+`topk` and `select` choose their path themselves, because building a dictionary of arguments would slow them down.
+"""
+
+from collections.abc import Callable
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .. import _native
-from .._frameworks import way_of
+from .._arguments import scalars
+from .._frameworks import Framework, way_of
 from .._frameworks.sparse_calls import run_sparsify, run_topk_packed
-from .lazy import gradient
-from .numbers import check_filters, check_job, has_list
+from .lazy import paths
+from .ranges import check_filters, check_selection, has_list
 from .topk import select
 
-# The other jobs are functions of the native module.
-_WRAPPED = {"sparsify": run_sparsify, "topk_packed": run_topk_packed}
+if TYPE_CHECKING:
+    from .._torch.sharded import LocalCalls
+
+Arguments = dict[str, Any]
 
 
-def run(job: str, first_name: str, first: Any, arguments: dict[str, Any], written: Any = None) -> Any:
-    """Runs a job in the way that the call needs.
+class Job(NamedTuple):
+    """A job's function for each dispatch path, and the checks of its arguments.
 
-    `first` is the job's first argument, and `first_name` its name in errors. `written` are the arrays that the caller
-    has given for results. One of floats comes first, since only that one is asked whether it needs a gradient.
+    The field of a path is a lambda that returns the function, so that the path's module is imported only on demand.
     """
-    way, framework = way_of(first_name, first, written)
-    if framework.is_on_gpu(first) and has_list(arguments):
-        check_job(job, framework, first, arguments)
+
+    # The name of the first argument, for error messages.
+    first_name: str
+    parsers: scalars.Parsers
+    direct: Callable[[], Callable[[Framework, Any, Arguments], Any]]
+    gradient: Callable[[], Callable[[Any, Arguments], Any]]
+    # This function takes the `Arguments` as keywords.
+    operator: Callable[[], Callable[..., Any]]
+    # None if the job rejects a `DTensor`.
+    sharded: Callable[[], Callable[["LocalCalls", Any, Arguments], Any]] | None = None
+    # Checks the values in list arguments before they are copied to a GPU.
+    check_ranges: Callable[[Framework, Any, Arguments], None] | None = None
+
+
+SAMPLE = Job(
+    "logits",
+    scalars.SAMPLE_PARSERS,
+    direct=lambda: _native.sample,
+    gradient=lambda: paths.gradient.sample,
+    operator=lambda: paths.operators.sample,
+    sharded=lambda: paths.sharded.sample,
+    check_ranges=check_filters,
+)
+FILTER_LOGITS = Job(
+    "logits",
+    scalars.FILTER_PARSERS,
+    direct=lambda: _native.filter_logits,
+    gradient=lambda: paths.gradient.filter_logits,
+    operator=lambda: paths.operators.filter_logits,
+    check_ranges=check_filters,
+)
+LOG_SOFTMAX_TOPK = Job(
+    "logits",
+    scalars.LOG_SOFTMAX_PARSERS,
+    direct=lambda: _native.log_softmax_topk,
+    gradient=lambda: paths.gradient.log_softmax_topk,
+    operator=lambda: paths.operators.log_softmax_topk,
+    sharded=lambda: paths.sharded.log_softmax_topk,
+    check_ranges=check_filters,
+)
+ROUTE = Job(
+    "logits",
+    scalars.ROUTE_PARSERS,
+    direct=lambda: _native.route,
+    gradient=lambda: paths.gradient.route,
+    operator=lambda: paths.operators.route,
+    sharded=lambda: paths.sharded.route,
+)
+MERGE = Job(
+    "values",
+    scalars.MERGE_PARSERS,
+    direct=lambda: _native.merge,
+    gradient=lambda: paths.gradient.merge,
+    operator=lambda: paths.operators.merge,
+)
+SPARSIFY = Job(
+    "x",
+    scalars.SPARSIFY_PARSERS,
+    direct=lambda: run_sparsify,
+    gradient=lambda: paths.gradient.sparsify,
+    operator=lambda: paths.operators.sparsify,
+    check_ranges=check_selection,
+)
+TOPK_PACKED = Job(
+    "x",
+    scalars.PACKED_PARSERS,
+    direct=lambda: run_topk_packed,
+    gradient=lambda: paths.gradient.topk_packed,
+    operator=lambda: paths.operators.topk_packed,
+    check_ranges=check_selection,
+)
+
+
+def run(job: Job, first: Any, arguments: Arguments, outputs: Any = None) -> Any:
+    """Runs `job` on the array `first`.
+
+    `outputs` holds the arrays that the caller has passed for the results. A floating-point array must come first,
+    because only the first is checked for a gradient.
+    """
+    way, framework = way_of(job.first_name, first, outputs)
+    if framework.is_on_gpu(first) and job.check_ranges is not None and has_list(arguments):
+        job.check_ranges(framework, first, arguments)
+    if way == "direct":
+        results = job.direct()(framework, first, arguments)
+        if outputs is not None:
+            framework.mark_written(outputs)
+        return results
     if way == "gradient":
-        return getattr(gradient(), job)(first, arguments)
-    if way == "sharded":
-        if job not in ("route", "sample", "log_softmax_topk"):
-            # It refuses a `DTensor`.
-            framework.expect_readable(first_name, first)
-        from .._torch import sharded
-
-        if job == "route":
-            return sharded.route(partial(run, job, first_name), first, arguments)
-        check = partial(check_filters, framework, first)
-        return getattr(sharded, job)(_run_for_logits, select, check, first, arguments)
+        return job.gradient()(first, arguments)
     if way == "operator":
-        from . import operators
-
-        return getattr(operators, job)(first, **arguments)
-    results = (_WRAPPED.get(job) or getattr(_native, job))(framework, first, arguments)
-    if written is not None:
-        framework.mark_written(written)
-    return results
-
-
-def _run_for_logits(job: str, logits: Any, arguments: dict[str, Any]) -> Any:
-    return run(job, "logits", logits, arguments)
+        return job.operator()(first, **scalars.parse_for_operator(job.parsers, arguments))
+    if job.sharded is None:
+        raise scalars.unsupported_dtensor(job.first_name)
+    calls = partial(run, SAMPLE), partial(run, LOG_SOFTMAX_TOPK), partial(run, ROUTE), select, check_filters
+    return job.sharded()(paths.sharded.LocalCalls(*calls), first, scalars.parse(job.parsers, arguments))

@@ -2,11 +2,11 @@
 
 from typing import Any
 
-from .._arguments.parameters import Among, checked_min_tokens, filter_arguments, top_k_arguments
-from .._arguments.scalars import MOST_K, is_integer, plain_integer
+from .._arguments import scalars
+from .._arguments.scalars import Among
 from .._frameworks import Framework, framework_of
 from .._torch.probes import holds
-from .dispatch import run
+from .dispatch import FILTER_LOGITS, run
 
 
 def filter_logits(
@@ -50,33 +50,25 @@ def filter_logits(
             costs extra passes over the logits.
         out: The array to write the result to. It may be `logits` itself.
     """
-    counts = top_k_arguments(plain_integer(k), ks, max_k)
-    filters = filter_arguments(temperature, min_p, top_p, top_p_among)
-    arguments = {**counts, "mask": mask, "keep_ties": keep_ties, **filters}
-    min_tokens = checked_min_tokens(min_tokens_to_keep)
+    counts = scalars.top_k_arguments(scalars.plain_integer(k), ks, max_k)
+    filters = scalars.filter_arguments(temperature, min_p, top_p, top_p_among)
+    arguments = {**counts, "mask": mask, "out": out, "keep_ties": keep_ties, **filters}
+    min_tokens = scalars.checked_min_tokens(min_tokens_to_keep)
     # No filter removes the best token.
     if holds(min_tokens <= 1):
-        written = None if out is None else (out,)
-        return run("filter_logits", "logits", logits, {"out": out, **arguments}, written)
+        return run(FILTER_LOGITS, logits, arguments, None if out is None else (out,))
 
     # The result is the union of what the filters keep and the best `min_tokens` tokens.
     framework = framework_of("logits", logits)
-    min_tokens = framework.smaller(min_tokens, MOST_K)
+    min_tokens = framework.smaller(min_tokens, scalars.MOST_K)
+    arguments["out"] = None
     if keep_ties:
         arguments.update(_with_at_least(framework, logits, min_tokens, **counts))
-    kept = run("filter_logits", "logits", logits, {"out": None, **arguments})
+    kept = run(FILTER_LOGITS, logits, arguments)
     # Top-p may end among equal logits, so these come without their ties.
-    no_filters = filter_arguments(temperature=None, min_p=None, top_p=None, top_p_among="survivors")
-    only_top_k = {
-        "k": min_tokens,
-        "ks": None,
-        "max_k": None,
-        "mask": mask,
-        "keep_ties": False,
-        "out": None,
-        **no_filters,
-    }
-    best = run("filter_logits", "logits", logits, only_top_k)
+    no_filters = scalars.filter_arguments(temperature=None, min_p=None, top_p=None, top_p_among="survivors")
+    only_top_k = {**arguments, **no_filters, "k": min_tokens, "ks": None, "max_k": None, "keep_ties": False}
+    best = run(FILTER_LOGITS, logits, only_top_k)
     with framework.working(logits):
         union = framework.module.where(best < kept, kept, best)
     if out is None:
@@ -87,7 +79,7 @@ def filter_logits(
 
 def _with_at_least(framework: Framework, logits: Any, least: int, k: Any, ks: Any, max_k: Any) -> dict[str, Any]:
     """These three by name, with every count below `least` raised to it. Those that turn top-k off stay."""
-    if is_integer(k) and not holds(k <= 0):
+    if scalars.is_integer(k) and not holds(k <= 0):
         framework.assume(k > 0)
         k = framework.larger(k, least)
     if isinstance(ks, (list, tuple)):

@@ -5,7 +5,7 @@ from typing import Any
 from .._arguments.scalars import expect_one_k
 from .._jobs import LogSoftmaxTopK
 from .._torch.probes import is_tensor
-from .dispatch import run
+from .dispatch import LOG_SOFTMAX_TOPK, run
 
 
 def log_softmax_topk(logits: Any, k: int, *, temperature: Any = 1.0, mask: Any = None) -> LogSoftmaxTopK:
@@ -39,4 +39,4 @@ def log_softmax_topk(logits: Any, k: int, *, temperature: Any = 1.0, mask: Any =
 
         expect_constant("temperature", temperature, "the log-probabilities")
     arguments = {"k": k, "temperature": temperature, "mask": mask}
-    return LogSoftmaxTopK(*run("log_softmax_topk", "logits", logits, arguments))
+    return LogSoftmaxTopK(*run(LOG_SOFTMAX_TOPK, logits, arguments))

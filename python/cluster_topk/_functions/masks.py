@@ -3,9 +3,9 @@
 from typing import Any
 
 from .. import _native
-from .._arguments.lists import Words, converts_to, leaves_of, shape_of, wrong_leaf
+from .._arguments.lists import Words, leaves_of, shape_of, wrong_leaf
 from .._arguments.masks import words
-from .._arguments.scalars import any_integer, expect_readable, wrong_dtype
+from .._arguments.scalars import any_integer, converts_to, expect_readable, wrong_dtype
 from .._frameworks import framework_of
 from .._torch.probes import holds
 

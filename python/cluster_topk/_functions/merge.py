@@ -10,7 +10,7 @@ from .._jobs import Merged
 from .._options import REQUIRED, Nans
 from .._sparse import Packed
 from .._torch.probes import holds
-from .dispatch import run
+from .dispatch import MERGE, run
 from .parts import is_list_of_arrays, joined
 
 
@@ -127,7 +127,7 @@ def merge(
 
 def _along_the_last(values: Any, ids: Any, arguments: dict[str, Any]) -> Merged:
     values, arguments["ids"], arguments["id_offsets"] = joined(values, ids, arguments["id_offsets"])
-    return Merged(*run("merge", "values", values, arguments))
+    return Merged(*run(MERGE, values, arguments))
 
 
 def _along(dim: Any, values: Any, ids: Any, arguments: dict[str, Any]) -> Merged:

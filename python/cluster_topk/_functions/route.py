@@ -3,11 +3,10 @@
 from functools import partial
 from typing import Any, Literal
 
-from .._arguments.parameters import checked_best_groups
-from .._arguments.scalars import expect_one_k
+from .._arguments.scalars import checked_best_groups, expect_one_k
 from .._jobs import Routed
 from .._torch.probes import is_tensor
-from .dispatch import run
+from .dispatch import ROUTE, run
 
 Activation = Literal["softmax", "sigmoid", "sqrt_softplus", "identity"]
 
@@ -82,6 +81,6 @@ def route(
     if is_tensor(logits) and (is_tensor(weight_sum) or is_tensor(weight_factor)):
         from .._torch.calls.routing import route_with_tensor_as_scale
 
-        return Routed(*route_with_tensor_as_scale(partial(run, "route", "logits"), logits, arguments))
+        return Routed(*route_with_tensor_as_scale(partial(run, ROUTE), logits, arguments))
     weights_first = out[::-1] if isinstance(out, tuple) else None
-    return Routed(*run("route", "logits", logits, arguments, weights_first))
+    return Routed(*run(ROUTE, logits, arguments, weights_first))

@@ -2,11 +2,10 @@
 
 from typing import Any, overload
 
-from .._arguments.parameters import FLOATS, Among, filter_arguments, top_k_arguments
-from .._arguments.scalars import flag
+from .._arguments.scalars import FLOATS, Among, filter_arguments, flag, top_k_arguments
 from .._jobs import Sampled, Scored
 from .._torch.probes import is_tensor
-from .dispatch import run
+from .dispatch import SAMPLE, run
 
 
 @overload
@@ -136,5 +135,5 @@ def sample(
 
         for name in FLOATS:
             expect_constant(name, arguments[name], "the probabilities")
-    results = run("sample", "logits", logits, arguments)
+    results = run(SAMPLE, logits, arguments)
     return Sampled(*results) if log_probabilities is None else Scored(*results)

@@ -6,7 +6,7 @@ from .._arguments.masks import expect_words_of_rows
 from .._frameworks import framework_of
 from .._helpers.signatures import _shown_with_defaults
 from .._options import UNSAID, Nans, TieBreak
-from .dispatch import run
+from .dispatch import SPARSIFY, run
 
 
 @_shown_with_defaults(axis=-1)
@@ -62,4 +62,4 @@ def sparsify(
     }
     if mask is not None:
         expect_words_of_rows(framework_of("x", x), x, dim, arguments)
-    return run("sparsify", "x", x, arguments, None if out is None else (out,))
+    return run(SPARSIFY, x, arguments, None if out is None else (out,))

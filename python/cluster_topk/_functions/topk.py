@@ -1,19 +1,19 @@
 """The selection."""
 
 import math
-from functools import partial
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, TextIO, overload
 
 from .. import _native
 from .._arguments.masks import expect_words_of_rows, flattened
-from .._arguments.scalars import expect_length
+from .._arguments.scalars import SELECTION_PARSERS, expect_length, parse
 from .._frameworks import Framework, looked_up, way_of
 from .._helpers.signatures import NO_DEFAULT, _shown_with_defaults
 from .._options import REQUIRED, UNSAID, Options
 from .._topk import Selected, TopK
 from .._torch.probes import is_tensor
-from .lazy import gradient
-from .numbers import check_selection, has_list
+from .lazy import paths
+from .ranges import check_selection, has_list
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -55,11 +55,19 @@ def _check_options(framework: Framework, x: Any, k: int, dim: int, options: Any,
         expect_words_of_rows(framework, x, dim, options)
     if framework.is_on_gpu(x) and has_list(options):
         index_dtype = getattr(indices, "dtype", options.get("index_dtype"))
-        check_selection(framework, x, {**options, "k": k, "dim": dim}, index_dtype=index_dtype)
+        check_selection(framework, x, {**options, "k": k, "dim": dim, "index_dtype": index_dtype})
     if "fill_value" in options and values is not False and is_tensor(x) and is_tensor(options["fill_value"]):
         from .._torch.calls.refusals import expect_constant
 
         expect_constant("fill_value", options["fill_value"], "the values")
+
+
+def _run_sharded(
+    function: Callable[..., Any], x: Any, k: int, dim: int, largest: bool, sorted: bool, outputs: Any, options: Any
+) -> Any:
+    """Runs `function`, which is `topk` or `select`, on a `DTensor`. `outputs` are its keywords for the results."""
+    arguments = parse(SELECTION_PARSERS, {"k": k, "dim": dim, "largest": largest, "sorted": sorted, **options})
+    return paths.sharded.select(function, select, check_selection, x, outputs, arguments)
 
 
 @overload
@@ -230,16 +238,11 @@ def topk(
         if out is not None:
             framework.mark_written(out)
     elif way == "gradient":
-        results = gradient().topk(x, k, dim, largest, sorted, options)
+        results = paths.gradient.topk(x, k, dim, largest, sorted, options)
     elif way == "sharded":
-        from .._torch import sharded
-
-        check = partial(check_selection, framework, x, index_dtype=options.get("index_dtype"))
-        return TopK(*sharded.select(topk, select, check, x, k, dim, largest, sorted, {"out": out}, options))
+        return TopK(*_run_sharded(topk, x, k, dim, largest, sorted, {"out": out}, options))
     else:
-        from . import operators
-
-        return TopK(*operators.topk(x, k, dim, largest, sorted, out, options))
+        return TopK(*paths.operators.topk(x, k, dim, largest, sorted, out, options))
     return _new_tuple(TopK, results)
 
 
@@ -299,17 +302,12 @@ def select(
         results = _native.select(framework, (x, k, dim, largest, sorted, options), wanted)
         framework.mark_written([array for array, given in zip(results, wanted, strict=True) if array is given])
     elif way == "gradient":
-        results = gradient().select(x, k, dim, largest, sorted, wanted, options)
+        results = paths.gradient.select(x, k, dim, largest, sorted, wanted, options)
     elif way == "sharded":
-        from .._torch import sharded
-
         outputs = dict(zip(_RESULTS, wanted, strict=True))
-        check = partial(check_selection, framework, x, index_dtype=options.get("index_dtype"))
-        return Selected(*sharded.select(select, select, check, x, k, dim, largest, sorted, outputs, options))
+        return Selected(*_run_sharded(select, x, k, dim, largest, sorted, outputs, options))
     else:
-        from . import operators
-
-        return Selected(*operators.select(x, k, dim, largest, sorted, wanted, options))
+        return Selected(*paths.operators.select(x, k, dim, largest, sorted, wanted, options))
     return _new_tuple(Selected, results)
 
 
@@ -397,15 +395,8 @@ def plan(
         defaults = True, True, False, False, False, False, False
         wanted = tuple(default if given is None else given for given, default in zip(keywords, defaults, strict=True))
     framework = looked_up("x", x)
-    _check_options(
-        framework,
-        x,
-        k,
-        dim,
-        options,
-        False,
-        out[-1] if isinstance(out, tuple) and out else _given(indices, raw_indices),
-    )
+    index_output = out[-1] if isinstance(out, tuple) and out else _given(indices, raw_indices)
+    _check_options(framework, x, k, dim, options, False, index_output)
     text = _native.plan(framework, (x, k, dim, largest, sorted, options), out, wanted)
     print(text, file=file)
     return text

@@ -7,7 +7,7 @@ from .._arguments.scalars import MOST_K, flag, wrong_class
 from .._frameworks import framework_of
 from .._options import Nans, Order, TieBreak
 from .._sparse import Packed
-from .dispatch import run
+from .dispatch import TOPK_PACKED, run
 
 # With the largest index that each holds.
 _INDEX_DTYPES = {"int64": 2**63 - 1, "int32": 2**31 - 1, "uint32": 2**32 - 2}
@@ -68,7 +68,7 @@ def topk_packed(
     if mask is not None:
         expect_words_of_rows(framework_of("x", x), x, -1, arguments)
     dtype = "int64" if index_dtype is None else _index_dtype(index_dtype, x, global_indices)
-    found = Packed(*run("topk_packed", "x", x, arguments))
+    found = Packed(*run(TOPK_PACKED, x, arguments))
     if dtype == "int64":
         return found
     return Packed(found.values, framework_of("x", x).converted(found.indices, dtype), found.offsets)

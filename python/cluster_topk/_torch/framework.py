@@ -10,7 +10,7 @@ from torch.nn import Parameter
 from torch.utils.dlpack import to_dlpack
 
 from .. import _native
-from .._arguments.scalars import expect_readable
+from .._arguments.scalars import expect_readable, unsupported_dtensor
 from .._frameworks.base import Framework
 from .._helpers.versions import require
 from . import private, storage, ways
@@ -30,10 +30,7 @@ _saved_tensor_hooks = private.SAVED_TENSOR_HOOKS.or_else(None)
 def _expect_one_array(name: str, x: Any) -> None:
     ways.expect_not_nested(name, x)
     if ways.is_distributed(x):
-        raise TypeError(
-            f"{name} is a DTensor, which only topk, select, sample, log_softmax_topk and route take, and only if "
-            "their first argument is one: pass its to_local() for this rank's part, or its full_tensor()"
-        )
+        raise unsupported_dtensor(name)
 
 
 def _may_be_checkpointed() -> Any:

@@ -12,12 +12,11 @@ import torch
 from torch import Tensor
 
 from .. import _native
-from .._arguments.scalars import flag, number
+from .._arguments.scalars import flag, number, parameter
 from .._frameworks.sparse_calls import run_sparsify, run_topk_packed
 from .calls.operands import array, is_array
 from .calls.refusals import no_gradient_text
-from .calls.sampling import parsed_parameter
-from .calls.selection import WANTED_BY_TOPK, run_select, select_by
+from .calls.selection import WANTED_BY_TOPK, parse_call, run_select, select_by
 from .derivatives.items import with_gradient
 from .derivatives.kept import kept_elements, kept_logits, packed_with_gradient
 from .derivatives.log_probabilities import log_probabilities_with_gradient
@@ -34,7 +33,7 @@ _select_in_general = partial(select_by, partial(select_with_gradient, run_select
 def topk(x: Tensor, k: int, dim: int, largest: bool, sorted: bool, options: Any) -> Any:
     if not x.ndim or (options and not indices_are_places(options)):
         as_topk = options.get("offsets") is None and options.get("begins") is None
-        return _select_in_general(x, k, dim, largest, sorted, WANTED_BY_TOPK, options, as_topk)[:2]
+        return _select_in_general(x, *parse_call(x, k, dim, largest, sorted, options), WANTED_BY_TOPK, as_topk)[:2]
     values, indices = _native.topk(TORCH, (x, k, dim, largest, sorted, options), None)
     places = indices.to(torch.int64, copy=True) if "index_dtype" in options else indices.clone()
     return with_gradient(x, (index(dim), places, values, may_be_padded(options, is_k_within_rows=True))), indices
@@ -45,7 +44,7 @@ def select(x: Tensor, k: int, dim: int, largest: bool, sorted: bool, wanted: tup
     gives_no_array = type(indices) is type(item_counts) is type(better_counts) is type(tie_counts) is bool
     is_usual = gives_no_array and raw_indices is kth_values is False
     if not is_usual or not x.ndim or (options and not indices_are_places(options)):
-        return _select_in_general(x, k, dim, largest, sorted, wanted, options)
+        return _select_in_general(x, *parse_call(x, k, dim, largest, sorted, options), wanted)
     arguments = x, k, dim, largest, sorted, options
     if not values:
         return _native.select(TORCH, arguments, wanted)
@@ -68,12 +67,13 @@ def topk_packed(x: Tensor, arguments: dict[str, Any]) -> Any:
     def plain(x: Tensor, k: int, offsets: Tensor, **options: Any) -> Any:
         return run_topk_packed(TORCH, x, {"k": k, "offsets": offsets, **options})
 
-    are_global, offsets = flag("global_indices", arguments["global_indices"]), array("offsets", arguments["offsets"], x)
+    are_global = flag("global_indices", arguments["global_indices"])
+    offsets = array("offsets", arguments["offsets"], x)
     return packed_with_gradient(plain, x, **arguments | {"offsets": offsets, "global_indices": are_global})
 
 
 def sample(logits: Tensor, arguments: dict[str, Any]) -> Any:
-    if flag("survivors", arguments["survivors"]) or arguments["log_probabilities"]:
+    if arguments["log_probabilities"] or arguments["survivors"]:
         raise TypeError(no_gradient_text("logits", "the probabilities"))
     return _native.sample(TORCH, logits, arguments)
 
@@ -89,7 +89,7 @@ def filter_logits(logits: Tensor, arguments: dict[str, Any]) -> Tensor:
 def log_softmax_topk(logits: Tensor, arguments: dict[str, Any]) -> Any:
     # Autograd keeps these two, so lists become tensors first.
     mask = array("mask", arguments["mask"], logits)
-    temperature = parsed_parameter("temperature", arguments["temperature"])
+    temperature = parameter("temperature", arguments["temperature"])
     if is_array(temperature):
         temperature = array("temperature", temperature, logits, "float32")
     run = partial(_native.log_softmax_topk, TORCH, arguments={**arguments, "temperature": temperature, "mask": mask})

@@ -25,11 +25,6 @@ def is_tensor(value: Any) -> bool:
     return torch is not None and issubclass(type(value), torch.Tensor)
 
 
-def is_bool_tensor(value: Any) -> bool:
-    """Unlike NumPy, torch lets a tensor of one bool pass for an integer."""
-    return is_tensor(value) and value.dtype == sys.modules["torch"].bool
-
-
 def is_plain_tensor_on_cpu(value: Any) -> bool:
     """Whether the host can read it: it is no tensor of a trace or a transform."""
     return type(value) is sys.modules["torch"].Tensor and value.is_cpu and not _private(private.IS_WRAPPED)(value)

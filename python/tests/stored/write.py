@@ -71,7 +71,7 @@ def refused_since(x):
 def checked(x):
     """Such a call makes these checks first. They are called directly, so that the program runs on a CPU."""
     from cluster_topk._frameworks import framework_of
-    from cluster_topk._functions.numbers import check_filters, check_selection
+    from cluster_topk._functions.ranges import check_filters, check_selection
 
     framework = framework_of("x", x)
     check_selection(framework, x, {"k": 1, "dim": -1, "lengths": [3], "index_offsets": 5, "ks": [1]})

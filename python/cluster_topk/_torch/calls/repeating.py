@@ -12,7 +12,6 @@ from typing import Any
 
 from torch import Tensor
 
-from ..._arguments.scalars import is_bool
 from ..probes import holds
 
 # Up to this `k` the kernel that selects also makes the indices ascend.
@@ -27,23 +26,22 @@ def repeating_order(x: Tensor, order: str) -> str:
 def _ascends_cheaply(x: Tensor, k: Any, options: Mapping[str, Any]) -> bool:
     """Whether the kernels for rows with lengths serve the call. These take longer to sort by value."""
     has_lengths = any(options.get(name) is not None for name in ("lengths", "ends", "offsets"))
-    # `k` is unchecked only in calls without lengths, so it is compared last.
     return has_lengths and x.element_size() in (2, 4) and holds(k <= _MOST_ASCENDING)
 
 
 def repeating(x: Tensor, k: Any, sorted: bool, options: Mapping[str, Any]) -> tuple[bool, dict[str, Any]]:
     """`sorted` and the options of a selection that repeats. Wrong ones stay, for the native module to refuse."""
     options = dict(options)
-    if not x.is_cuda or not is_bool(sorted):
+    if not x.is_cuda:
         return sorted, options
-    if str(options.get("determinism")) == "not_guaranteed" and str(options.get("tie_break")) in ("None", "unspecified"):
+    if options.get("determinism") == "not_guaranteed" and options.get("tie_break") in (None, "unspecified"):
         options["determinism"] = "run_to_run"
     order = options.get("order")
-    is_unsorted = not sorted if order is None else str(order) == "unsorted"
+    is_unsorted = not sorted if order is None else order == "unsorted"
     if is_unsorted and _ascends_cheaply(x, k, options):
         return True, {**options, "order": "sorted_by_index"}
     if order is None:
         return True, options
-    if sorted or str(order) == "unsorted":
-        return True, {**options, "order": repeating_order(x, str(order))}
+    if sorted or order == "unsorted":
+        return True, {**options, "order": repeating_order(x, order)}
     return sorted, options

@@ -7,7 +7,7 @@ import torch
 from torch import Tensor
 
 from ... import _native
-from ..._arguments.scalars import bits, flag, integer, number, word, wrong_class
+from ..._arguments.scalars import SELECTION_PARSERS, bits, flag, integer, number, parse_for_operator, wrong_class
 from ..framework import TORCH
 from .operands import (
     ROW_LIMIT,
@@ -170,48 +170,35 @@ def is_item(dim: int, found: dict[str, Tensor], options: dict[str, Any]) -> Tens
     return ranks < found["item_counts"].unsqueeze(along)
 
 
-def _keyword(name: str, value: Any, x: Tensor) -> Any:
-    """An option other than an array, in the type that the schema has for it."""
-    kind = _SELECT_KEYWORDS[name]
-    if kind == "Scalar":
-        return number(name, value) if x.is_floating_point() else bits(name, value)
-    if kind == "ScalarType":
-        if not isinstance(value, torch.dtype):
-            raise wrong_class(name, value, "a dtype of the framework of the arrays")
-        return value
-    if kind == "str":
-        return word(value)
-    if kind == "bool":
-        return flag(name, value)
-    return integer(name, value)
-
-
 def index_dtype_of(name: str, out: Tensor) -> torch.dtype:
     if out.dtype not in (torch.int64, torch.int32, torch.uint32):
         raise TypeError(f"{name} has the dtype {out.dtype}: it must be int64, int32 or uint32")
     return out.dtype
 
 
-def checked_options(x: Tensor, options: Mapping[str, Any]) -> dict[str, Any]:
-    """The options that are not None, as an operator takes them."""
-    checked = {}
+def _option(name: str, value: Any, x: Tensor) -> Any:
+    """Converts the options that `SELECTION_PARSERS` does not cover, and returns all others unchanged."""
+    if name in SELECT_ARRAYS and (name != "index_offsets" or is_array(value)):
+        return array(name, value, x)
+    if name == "fill_value":
+        return number(name, value) if x.is_floating_point() else bits(name, value)
+    if name == "index_dtype" and not isinstance(value, torch.dtype):
+        raise wrong_class(name, value, "a dtype of the framework of the arrays")
+    return integer(name, value) if name in ("fill_index", "index_offsets") else value
+
+
+def parse_call(
+    x: Tensor, k: int, dim: int, largest: bool, sorted: bool, options: Mapping[str, Any]
+) -> tuple[int, int, bool, bool, dict[str, Any]]:
+    """Converts the arguments after `x` to the types that the operators take, and drops the options that are None."""
+    given: dict[str, Any] = {"dim": dim, "k": k, "largest": largest, "sorted": sorted}
     for name, value in options.items():
         if name not in SELECT_ARRAYS and name not in _SELECT_KEYWORDS:
             raise TypeError(f"unexpected keyword argument '{name}'")
-        if value is None:
-            continue
-        if name == "index_offsets" and not is_array(value):
-            checked[name] = integer(name, value)
-        elif name in SELECT_ARRAYS:
-            checked[name] = array(name, value, x)
-        else:
-            checked[name] = _keyword(name, value, x)
-    return checked
-
-
-def checked_arguments(x: Tensor, k: int, dim: int, largest: bool, sorted: bool) -> tuple[int, int, bool, bool]:
-    dim = from_front(x, integer("dim", dim))
-    return integer("k", k), dim, flag("largest", largest), flag("sorted", sorted)
+        if value is not None:
+            given[name] = _option(name, value, x)
+    given = parse_for_operator(SELECTION_PARSERS, given)
+    return given.pop("k"), from_front(x, given.pop("dim")), given.pop("largest"), given.pop("sorted"), given
 
 
 def select_by(
@@ -221,17 +208,15 @@ def select_by(
     dim: int,
     largest: bool,
     sorted: bool,
+    given: dict[str, Any],
     outputs: Sequence[Any],
-    options: Mapping[str, Any],
     as_topk: bool = False,
 ) -> list[Any]:
-    """Calls the operator `select`, or what stands in for it.
+    """Calls `operator`, which is the operator `select` or has its signature, with the results of `parse_call`.
 
-    `outputs` has True, False or a tensor for each of `RESULTS`.
+    `outputs` has True, False or a tensor for each of `RESULTS`. This function modifies the options in `given`.
     """
     out = dict(zip(RESULTS, outputs, strict=True))
-    given = checked_options(x, options)
-    k, dim, largest, sorted = checked_arguments(x, k, dim, largest, sorted)
     wanted = {name: isinstance(to, Tensor) or flag(name, to) for name, to in out.items()}
     for name in ("indices", "raw_indices"):
         if isinstance(out[name], Tensor):

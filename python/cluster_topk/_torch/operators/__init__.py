@@ -1,22 +1,11 @@
 """The way "operator": torch's operators, and the calls that go through them. Imported when a call first needs one."""
 
+from . import range_check  # noqa: F401  Exported programs may contain its operator.
 from .log_softmax import log_softmax_topk
 from .merging import merge
-from .numbers import check_in_trace
 from .routing import route
 from .sampling import filter_logits, sample
 from .selection import select, topk
 from .sparse import sparsify, topk_packed
 
-__all__ = [
-    "check_in_trace",
-    "filter_logits",
-    "log_softmax_topk",
-    "merge",
-    "route",
-    "sample",
-    "select",
-    "sparsify",
-    "topk",
-    "topk_packed",
-]
+__all__ = ["filter_logits", "log_softmax_topk", "merge", "route", "sample", "select", "sparsify", "topk", "topk_packed"]

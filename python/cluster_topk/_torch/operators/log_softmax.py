@@ -6,7 +6,7 @@ import torch
 from torch import Tensor
 
 from ... import _native
-from ..._arguments.scalars import MOST_K, integer
+from ..._arguments.scalars import MOST_K
 from ..calls.operands import array, expect_k, expect_rows
 from ..calls.refusals import has_tangent, refuse_derivative
 from ..derivatives.log_probabilities import Results, by_formula, log_probabilities_with_gradient
@@ -65,4 +65,4 @@ _OPERATOR = torch.ops.cluster_topk.log_softmax_topk.default
 
 def log_softmax_topk(logits: Tensor, k: int, temperature: Any, mask: Any) -> Any:
     arrays, numbers = arrays_and_numbers(logits, {"temperature": temperature})
-    return _OPERATOR(logits, integer("k", k), *arrays, array("mask", mask, logits), **numbers)
+    return _OPERATOR(logits, k, *arrays, array("mask", mask, logits), **numbers)

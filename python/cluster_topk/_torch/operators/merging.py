@@ -6,7 +6,7 @@ import torch
 from torch import Tensor
 
 from ... import _native
-from ..._arguments.scalars import MOST_K, flag, integer, word
+from ..._arguments.scalars import MOST_K
 from ..calls.operands import array, expect_k
 from ..calls.refusals import expect_no_gradient, refusing_gradient
 from ..framework import TORCH
@@ -56,18 +56,10 @@ def _batched_merge(operator: Any, info: Any, in_dims: InDims, *arguments: Any, *
 define("merge", _merge, _fake_merge, _batched_merge, _merge_with_gradient)
 
 
-def merge(values: Tensor, ids: Any, k: int, id_offsets: Any, largest: bool, nans: str, by_magnitude: bool) -> Any:
+def merge(values: Tensor, ids: Any, k: int, id_offsets: Any, **options: Any) -> Any:
     ids = array("ids", ids, values, is_required=True)
     expect_no_gradient("values", values, "merged values")
-    return torch.ops.cluster_topk.merge.default(
-        values,
-        ids,
-        integer("k", k),
-        array("id_offsets", id_offsets, values),
-        largest=flag("largest", largest),
-        by_magnitude=flag("by_magnitude", by_magnitude),
-        nans=word(nans),
-    )
+    return torch.ops.cluster_topk.merge.default(values, ids, k, array("id_offsets", id_offsets, values), **options)
 
 
 def _accumulator_cannot_be_traced(accumulator: Any, x: Any, ids: Any, mask: Any) -> Any:

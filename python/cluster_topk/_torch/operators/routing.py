@@ -6,7 +6,6 @@ import torch
 from torch import Tensor
 
 from ... import _native
-from ..._arguments.scalars import flag, integer, number, word
 from ..calls.operands import ROW_LIMIT, array, computed, expect_k, expect_rows, fake_items, varies
 from ..calls.routing import scaled_afterwards, written_to
 from ..derivatives.weights import computed_anew
@@ -81,32 +80,21 @@ for _name, _run, _schema in (("route", _route, None), ("route_padded", _route_pa
     register_lean(_name, _run)
 
 
-def route(logits: Tensor, out: Any, **arguments: Any) -> Any:
-    return written_to(out, *_routed(logits, **arguments))
-
-
-def _routed(
-    logits: Tensor, k: int, bias: Any, unpadded_tokens: Any, padding: Any, groups: int, best_groups: int, **rule: Any
-) -> Any:
+def route(logits: Tensor, k: int, bias: Any, unpadded_tokens: Any, padding: Any, out: Any, **rule: Any) -> Any:
     arrays = [array("bias", bias, logits, "float32"), array("unpadded_tokens", unpadded_tokens, logits)]
     operator = torch.ops.cluster_topk.route.default
     if padding is not None:
         operator = torch.ops.cluster_topk.route_padded.default
         arrays.append(array("padding", padding, logits, "bool"))
-    rule["select_by_logits"] = flag("select_by_logits", rule["select_by_logits"])
-    rule["activation"] = word(rule["activation"])
-    rule["group_score"] = word(rule["group_score"])
-    rule["groups"] = integer("groups", groups)
-    rule["best_groups"] = integer("best_groups", best_groups)
-    k = integer("k", k)
-    scales = {name: number(name, rule[name]) for name in ("weight_sum", "weight_factor") if rule[name] is not None}
+    scales = {name: rule[name] for name in ("weight_sum", "weight_factor") if rule[name] is not None}
 
-    def routed(**scales: Any) -> Any:
-        weights, experts = operator(logits, k, *arrays, **{**rule, **scales})
+    def routed(**overrides: float) -> Any:
+        weights, experts = operator(logits, k, *arrays, **{**rule, **overrides})
         return experts, weights
 
     if len(scales) != 1 or not varies(*scales.values()):
-        return routed(**scales)
+        return written_to(out, *routed())
     # Each value of a scale that varies between calls would be compiled anew.
     ((name, scale),) = scales.items()
-    return scaled_afterwards(lambda one: routed(**{name: one}), name, computed(name, scale, logits), rule["activation"])
+    factor = computed(name, scale, logits)
+    return written_to(out, *scaled_afterwards(lambda one: routed(**{name: one}), name, factor, rule["activation"]))

@@ -7,11 +7,10 @@ import torch
 from torch import Tensor
 
 from ... import _native
-from ..._arguments.scalars import MOST_K, bits, flag, word
+from ..._arguments.scalars import MOST_K, PARAMETERS
 from .. import private
 from ..calls.operands import array, computed, expect_rows, expect_tensor, fake_items, is_array, varies, written
 from ..calls.refusals import expect_no_gradient, refuse_derivative, refusing_gradient
-from ..calls.sampling import PARAMETERS, parsed_parameter, parsed_sample
 from ..derivatives.kept import kept_logits
 from ..framework import TORCH
 from ..probes import holds, is_traced_numpy_number
@@ -188,11 +187,6 @@ register_lean("sample", _sample)
 register_lean("filter_logits", _filter_logits)
 
 
-def _with_sign(value: Any) -> Any:
-    """The int64 with the same bits, since an operator takes no unsigned integers."""
-    return value - 2**64 if type(value) is int and holds(value >= 2**63) else value
-
-
 def arrays_and_numbers(logits: Tensor, given: dict[str, Any]) -> tuple[list[Any], dict[str, Any]]:
     """Sorts the parameters of sampling: a list with the array or None of each, and the numbers of the others."""
     arrays = []
@@ -200,7 +194,7 @@ def arrays_and_numbers(logits: Tensor, given: dict[str, Any]) -> tuple[list[Any]
     for name in PARAMETERS:
         if name not in given:
             continue
-        value = parsed_parameter(name, given[name])
+        value = given[name]
         if isinstance(value, Tensor) and _is_number_on_host(value, logits):
             raise ValueError(f"{name} is on the CPU: it must be on GPU {logits.device.index}")
         if is_traced_numpy_number(value):
@@ -212,38 +206,24 @@ def arrays_and_numbers(logits: Tensor, given: dict[str, Any]) -> tuple[list[Any]
             arrays.append(computed(name, value, logits))
         else:
             arrays.append(None)
-            numbers[name] = _with_sign(value)
+            numbers[name] = value
     return arrays, numbers
 
 
-def sample(logits: Tensor, **arguments: Any) -> Any:
-    call = parsed_sample(arguments)
+def sample(logits: Tensor, **call: Any) -> Any:
     ks, mask = array("ks", call["ks"], logits), array("mask", call["mask"], logits)
     arrays, numbers = arrays_and_numbers(logits, call)
     if call["survivors"] or call["log_probabilities"]:
         expect_no_gradient("logits", logits, "the probabilities")
     options = {name: call[name] for name in ("max_k", "survivors", "log_probabilities", "top_p_among", "id_offset")}
     arrays.append(array("ids", call["ids"], logits))
-    return torch.ops.cluster_topk.sample.default(logits, _with_sign(call["k"]), ks, mask, *arrays, **options, **numbers)
+    return torch.ops.cluster_topk.sample.default(logits, call["k"], ks, mask, *arrays, **options, **numbers)
 
 
-def filter_logits(
-    logits: Tensor,
-    k: int | None,
-    ks: Any,
-    max_k: int | None,
-    mask: Any,
-    keep_ties: bool,
-    top_p_among: str,
-    out: Any,
-    **parameters: Any,
-) -> Any:
-    arrays, numbers = arrays_and_numbers(logits, parameters)
-    mask = array("mask", mask, logits)
-    if k is not None:
-        k = _with_sign(bits("k", k))
-    ks = array("ks", ks, logits)
-    options = {"keep_ties": flag("keep_ties", keep_ties), "top_p_among": word(top_p_among), "max_k": max_k}
+def filter_logits(logits: Tensor, k: int | None, ks: Any, mask: Any, out: Any, **call: Any) -> Any:
+    arrays, numbers = arrays_and_numbers(logits, call)
+    mask, ks = array("mask", mask, logits), array("ks", ks, logits)
+    options = {name: call[name] for name in ("keep_ties", "top_p_among", "max_k")}
     kept = torch.ops.cluster_topk.filter_logits.default(logits, k, ks, *arrays, mask, **options, **numbers)
     if out is not None:
         expect_tensor("out", out)

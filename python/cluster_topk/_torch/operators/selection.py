@@ -118,9 +118,9 @@ register_lean("select", calls.run_wanted, calls.wanted_of)
 register_lean("topk", calls.run_topk)
 
 
-def select(*arguments: Any, **keywords: Any) -> list[Any]:
-    """`select_by` with the operator."""
-    return calls.select_by(torch.ops.cluster_topk.select.default, *arguments, **keywords)
+def select(x: Tensor, k: int, dim: int, largest: bool, sorted: bool, outputs: Any, options: Any) -> list[Any]:
+    parsed = calls.parse_call(x, k, dim, largest, sorted, options)
+    return calls.select_by(torch.ops.cluster_topk.select.default, x, *parsed, outputs)
 
 
 def _needs_select(options: dict[str, Any]) -> bool:
@@ -130,14 +130,13 @@ def _needs_select(options: dict[str, Any]) -> bool:
 
 
 def topk(x: Tensor, k: int, dim: int, largest: bool, sorted: bool, out: Any, options: Mapping[str, Any]) -> list[Any]:
-    given = calls.checked_options(x, options)
-    k, dim, largest, sorted = calls.checked_arguments(x, k, dim, largest, sorted)
+    k, dim, largest, sorted, given = calls.parse_call(x, k, dim, largest, sorted, options)
     if out is not None:
         expect_pair(out, "values and indices")
         given.setdefault("index_dtype", calls.index_dtype_of("out[1]", out[1]))
     if _needs_select(given):
-        as_topk = calls.ragged_begins(given) is None
-        results = select(x, k, dim, largest, sorted, calls.WANTED_BY_TOPK, given, as_topk)[:2]
+        operator, as_topk = torch.ops.cluster_topk.select.default, calls.ragged_begins(given) is None
+        results = calls.select_by(operator, x, k, dim, largest, sorted, given, calls.WANTED_BY_TOPK, as_topk)[:2]
     else:
         results = list(torch.ops.cluster_topk.topk.default(x, k, dim, largest, sorted, **given))
     if out is not None:

@@ -5,8 +5,7 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from ..._arguments.scalars import flag, integer, word
-from ..._arguments.shapes import broadcasts
+from ..._arguments.masks import broadcasts
 from ..._frameworks.sparse_calls import run_sparsify, run_topk_packed
 from ..calls.operands import ROW_LIMIT, array, expect_k, expect_tensor, from_front, length_along, written
 from ..derivatives.kept import kept_elements, packed_with_gradient
@@ -85,29 +84,14 @@ register_lean("sparsify", _sparsify)
 define("topk_packed", _topk_packed, _fake_packed, _batched_packed, packed_with_gradient, schema=_PACKED)
 
 
-def _checked(options: dict[str, Any]) -> dict[str, Any]:
-    """The arguments other than arrays, in the types of the operator."""
-
-    def checked(name: str, value: Any) -> Any:
-        if name in ("dim", "size", "max_length"):
-            return None if value is None else integer(name, value)
-        if name in ("nans", "tie_break", "order"):
-            return word(value)
-        return flag(name, value)
-
-    return {name: checked(name, value) for name, value in options.items()}
-
-
-def sparsify(x: Tensor, k: int, ks: Any, mask: Any, out: Any, **given: Any) -> Any:
+def sparsify(x: Tensor, k: int, ks: Any, mask: Any, out: Any, **options: Any) -> Any:
     if out is not None:
         expect_tensor("out", out)
-    options = _checked(given)
-    operands = x, integer("k", k), array("ks", ks, x), array("mask", mask, x)
+    operands = x, k, array("ks", ks, x), array("mask", mask, x)
     return written([torch.ops.cluster_topk.sparsify.default(*operands, **options)], {"out": out})[0]
 
 
-def topk_packed(x: Tensor, k: int, offsets: Any, ks: Any, mask: Any, **given: Any) -> Any:
+def topk_packed(x: Tensor, k: int, offsets: Any, ks: Any, mask: Any, **options: Any) -> Any:
     offsets = array("offsets", offsets, x, is_required=True)
-    options = _checked(given)
-    operands = x, integer("k", k), offsets, array("ks", ks, x), array("mask", mask, x)
+    operands = x, k, offsets, array("ks", ks, x), array("mask", mask, x)
     return torch.ops.cluster_topk.topk_packed.default(*operands, **options)

@@ -6,13 +6,14 @@ operators would not do: the derivatives mix their results with plain tensors, su
 Three rules keep the ranks in step:
 
 * A call that is sharded only along the batch makes no collective (`rows.py`).
-* An argument that every rank holds is checked whole on every rank (`rows.py` for shapes, `numbers.py` for values).
+* An argument that every rank holds is checked whole on every rank (`rows.py` for shapes, `replicated.py` for values).
 * Candidates carry local indices and their shard's length, and get their offsets after the exchange (`shards.py`).
 """
 
+from .arguments import LocalCalls
 from .log_softmax import log_softmax_topk
 from .routing import route
 from .sampling import sample
 from .selection import select
 
-__all__ = ["log_softmax_topk", "route", "sample", "select"]
+__all__ = ["LocalCalls", "log_softmax_topk", "route", "sample", "select"]

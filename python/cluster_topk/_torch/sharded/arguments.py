@@ -1,19 +1,19 @@
 """This rank's part of each argument of a call."""
 
-from typing import Any
+from collections.abc import Callable
+from typing import Any, NamedTuple
 
 from torch import Tensor
 from torch.distributed.tensor import DTensor
 
-from ..._arguments.parameters import FLOATS
 from ..._arguments.rows import integers, sizes_of_grouped_rows
-from ..._arguments.scalars import integer, wrong_dtype
+from ..._arguments.scalars import FLOATS, PARAMETERS, wrong_dtype
 from ..calls.operands import array, is_array
-from ..calls.sampling import PARAMETERS
 from ..calls.selection import SELECT_ARRAYS
 from ..framework import TORCH
 from .agreement import gathered
 from .outside import AbsentRows
+from .replicated import Check
 from .rows import Rows, is_sharded
 from .split import SplitRows
 
@@ -21,6 +21,16 @@ from .split import SplitRows
 _ROW_MAPS = {"mask": "mask_rows", "page_table": "page_rows"}
 # With `next_n`, these options have one entry for each group of rows.
 _GROUPED = ("lengths", "ends")
+
+
+class LocalCalls(NamedTuple):
+    """The functions that a rank calls on plain tensors. They are passed in because they belong to a higher layer."""
+
+    sample: Callable[[Tensor, dict[str, Any]], Any]
+    log_softmax_topk: Callable[[Tensor, dict[str, Any]], Any]
+    route: Callable[[Tensor, dict[str, Any]], Any]
+    select: Callable[..., Any]
+    check_filters: Check
 
 
 def rows_of(x: Any, dim: int) -> Rows:
@@ -36,7 +46,7 @@ def tensor_of(rows: Rows, name: str, value: Any, dtype: str = "int64") -> Any:
 def own_options(rows: Rows, options: dict[str, Any]) -> dict[str, Any]:
     """Returns the options of a selection for this rank's rows."""
     # The local call rejects a `next_n` below 1.
-    next_n = 1 if options.get("next_n") is None else max(integer("next_n", options["next_n"]), 1)
+    next_n = 1 if options.get("next_n") is None else max(options["next_n"], 1)
     if next_n > 1 and rows.are_divided:
         options, next_n = _without_divided_groups(rows, options, next_n)
     return {name: _own_option(rows, name, options, next_n if name in _GROUPED else 1) for name in options}

@@ -1,15 +1,13 @@
 """`log_softmax_topk` of a `DTensor`, and the log-softmax of rows that are split over ranks."""
 
-from collections.abc import Callable
 from typing import Any, NamedTuple
 
 import torch
 from torch import Tensor
 
-from ..._arguments.scalars import is_integer, plain_integer
 from ..calls.operands import from_front, is_array
 from ..calls.refusals import is_followed
-from ..calls.sampling import parsed_parameter, temperatures
+from ..calls.sampling import temperatures
 from ..derivatives.log_probabilities import (
     Results,
     has_diverged,
@@ -21,15 +19,12 @@ from ..derivatives.log_probabilities import (
 from ..derivatives.saved import savable
 from ..framework import TORCH
 from ..probes import holds, is_compiling
-from .arguments import own_parameters, rows_of
-from .numbers import Check, check_replicated
+from .arguments import LocalCalls, own_parameters, rows_of
 from .order import in_default_order
+from .replicated import check_replicated
 from .shards import Shards
 from .split import SplitRows, logits_at, sends_candidates
 from .strided import is_strided, outside_the_graph
-
-# Runs a job, by its name, for plain logits.
-Run = Callable[[str, Tensor, dict[str, Any]], Any]
 
 
 class ShardSums(NamedTuple):
@@ -49,34 +44,32 @@ class Combined(NamedTuple):
     shard_fractions: Tensor
 
 
-def log_softmax_topk(run: Run, select: Callable[..., Any], check: Check, logits: Any, arguments: dict[str, Any]) -> Any:
-    """`select` finds the best of all ranks' candidates."""
+def log_softmax_topk(local: LocalCalls, logits: Any, arguments: dict[str, Any]) -> Any:
     if is_compiling() and is_strided(logits.placements):
-        return list(outside_the_graph(log_softmax_topk, run, select, check, logits, arguments))
-    logits, dim, k = in_default_order(logits), from_front(logits, -1), plain_integer(arguments["k"])
-    arguments = {**arguments, "temperature": parsed_parameter("temperature", arguments["temperature"])}
+        return list(outside_the_graph(log_softmax_topk, local, logits, arguments))
+    logits, dim, k = in_default_order(logits), from_front(logits, -1), arguments["k"]
     # The sum of a shard is sent relative to its best token, so every shard needs a candidate.
-    count = 1 if is_integer(k) and holds(k == 0) else k
+    count = 1 if holds(k == 0) else k
     rows = SplitRows(logits, dim, count) if sends_candidates(logits, dim, count) else rows_of(logits, dim)
-    check_replicated(check, rows, arguments, ["temperature"])
+    check_replicated(local.check_filters, rows, arguments, ["temperature"])
     own = own_parameters(rows, arguments)
     if isinstance(rows, SplitRows):
-        results = _from_candidates(run, select, rows, k, {**own, "k": count})
+        results = _from_candidates(local, rows, k, {**own, "k": count})
     else:
-        results = run("log_softmax_topk", rows.keys, own)
+        results = local.log_softmax_topk(rows.keys, own)
     return [rows.joined(results[0]), rows.joined(results[1]), rows.joined(results[2], has_items=False)]
 
 
-def _from_candidates(run: Run, select: Callable[..., Any], rows: SplitRows, k: int, own: dict[str, Any]) -> Results:
+def _from_candidates(local: LocalCalls, rows: SplitRows, k: int, own: dict[str, Any]) -> Results:
     shard, shards, temperature = rows.keys, rows.shards, own["temperature"]
-    own_logits, columns, own_sums = summarize_shard(run, shard, own)
+    own_logits, columns, own_sums = summarize_shard(local, shard, own)
     if is_followed(shard) and is_array(temperature):
         # The backward pass also needs the shards' fractions, which a compiler may recompute from the temperature.
         temperature = savable(temperatures(temperature, shard))
     candidates = shards.exchange_candidates(own_logits, columns, *own_sums)
-    logits, slots = select(candidates.keys, k, nans="last")[:2]
+    logits, slots = local.select(candidates.keys, k, nans="last")[:2]
     sums = ShardSums(*candidates.extras)
-    log_probabilities, log_sum_exps, shard_fractions = combine(run, logits, sums, temperature)
+    log_probabilities, log_sum_exps, shard_fractions = combine(local, logits, sums, temperature)
     results = log_probabilities, candidates.indices.gather(-1, slots), log_sum_exps
     if not is_followed(shard):
         return results
@@ -87,18 +80,18 @@ def _from_candidates(run: Run, select: Callable[..., Any], rows: SplitRows, k: i
     return with_variations(results, item_variations.gather(-1, slots), sum_variations, shard_fractions)
 
 
-def summarize_shard(run: Run, shard: Tensor, arguments: dict[str, Any]) -> tuple[Tensor, Tensor, ShardSums]:
+def summarize_shard(local: LocalCalls, shard: Tensor, arguments: dict[str, Any]) -> tuple[Tensor, Tensor, ShardSums]:
     """Returns a shard's best logits, their columns, and its sum of exponentials, all without a gradient."""
     shard = shard.detach()
-    log_probabilities, columns, _ = run("log_softmax_topk", shard, arguments)
+    log_probabilities, columns, _ = local.log_softmax_topk(shard, arguments)
     logits = logits_at(shard, columns)
     return logits, columns, ShardSums(logits[..., :1], log_probabilities[..., :1])
 
 
-def combine(run: Run, logits: Tensor, sums: ShardSums, temperature: Any) -> Combined:
+def combine(local: LocalCalls, logits: Tensor, sums: ShardSums, temperature: Any) -> Combined:
     """Returns the log-softmax for the tokens with these `logits`, given the sums of all shards."""
     count = sums.best_logits.shape[-1]
-    exponents, offsets = _shifted_exponents(run, TORCH.concatenated([sums.best_logits, logits], -1), temperature)
+    exponents, offsets = _shifted_exponents(local, TORCH.concatenated([sums.best_logits, logits], -1), temperature)
     # A shard's NaN propagates from here to all results of its row.
     terms = exponents[..., :count] - sums.best_log_probabilities.nan_to_num(nan=torch.nan, neginf=0)
     # The sum is at least 1, unless the row has no token at all.
@@ -107,7 +100,7 @@ def combine(run: Run, logits: Tensor, sums: ShardSums, temperature: Any) -> Comb
     return Combined((exponents[..., count:] - log_sum).float(), log_sum_exps.float(), (terms - log_sum).exp().float())
 
 
-def _shifted_exponents(run: Run, logits: Tensor, temperature: Any) -> tuple[Tensor, Tensor]:
+def _shifted_exponents(local: LocalCalls, logits: Tensor, temperature: Any) -> tuple[Tensor, Tensor]:
     """Returns `(logits - best) / temperature` and `best / temperature` in float64, for each row's `best` logit.
 
     Where these have only a limit, such as at a temperature of 0, they are read off the engine's log-softmax of the same
@@ -115,7 +108,7 @@ def _shifted_exponents(run: Run, logits: Tensor, temperature: Any) -> tuple[Tens
     """
     count = logits.shape[-1]
     arguments = {"k": count, "temperature": temperature, "mask": None}
-    log_probabilities, columns, log_sum_exps = run("log_softmax_topk", logits, arguments)
+    log_probabilities, columns, log_sum_exps = local.log_softmax_topk(logits, arguments)
     best_log_probability = log_probabilities[..., :1].double().nan_to_num(neginf=0)
     # This undoes the sort. Padding has the column -1, and lands in an extra first slot.
     limits = logits.new_full((*logits.shape[:-1], count + 1), -torch.inf, dtype=torch.float64)

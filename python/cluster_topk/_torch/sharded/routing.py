@@ -1,7 +1,6 @@
 """`route` of a `DTensor`."""
 
 import math
-from collections.abc import Callable
 from typing import Any
 
 import torch
@@ -10,7 +9,7 @@ from torch import Tensor
 from ..calls.operands import from_front
 from ..probes import is_compiling
 from .agreement import gathered
-from .arguments import refuse_given_results, rows_of, tensor_of
+from .arguments import LocalCalls, refuse_given_results, rows_of, tensor_of
 from .order import in_default_order
 from .rows import Rows
 from .strided import is_strided, outside_the_graph
@@ -24,10 +23,9 @@ def _own_count(rows: Rows, count: Tensor) -> Tensor:
     return (rows.own("the tokens", places) < count.long()).sum().to(count.dtype)
 
 
-def route(function: Callable[[Tensor, dict[str, Any]], Any], logits: Any, arguments: dict[str, Any]) -> list[Any]:
-    """`function` routes plain logits."""
+def route(local: LocalCalls, logits: Any, arguments: dict[str, Any]) -> list[Any]:
     if is_compiling() and is_strided(logits.placements):
-        return list(outside_the_graph(route, function, logits, arguments))
+        return list(outside_the_graph(route, local, logits, arguments))
     refuse_given_results({"out": arguments["out"]})
     rows = rows_of(in_default_order(logits), from_front(logits, -1))
     own = {name: gathered(value) for name, value in arguments.items() if name not in _ARRAYS}
@@ -41,4 +39,4 @@ def route(function: Callable[[Tensor, dict[str, Any]], Any], logits: Any, argume
     # The local call refuses any other form.
     if rows.are_divided and isinstance(count, Tensor) and count.dim() == 0:
         own["unpadded_tokens"] = _own_count(rows, count)
-    return [rows.joined(part) for part in function(rows.keys, own)]
+    return [rows.joined(part) for part in local.route(rows.keys, own)]

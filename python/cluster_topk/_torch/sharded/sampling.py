@@ -1,20 +1,19 @@
 """`sample` of a `DTensor`."""
 
-from collections.abc import Callable
 from typing import Any
 
 import torch
 from torch import Tensor
 
-from ..._arguments.parameters import FLOATS
+from ..._arguments.scalars import FLOATS
 from ..calls.operands import from_front, is_array, length_along
-from ..calls.sampling import options_in_use, parsed_sample
+from ..calls.sampling import options_in_use
 from ..framework import TORCH
 from ..probes import holds, is_compiling
-from .arguments import own_parameters, rows_of
-from .log_softmax import Run, ShardSums, combine, summarize_shard
-from .numbers import Check, check_replicated
+from .arguments import LocalCalls, own_parameters, rows_of
+from .log_softmax import ShardSums, combine, summarize_shard
 from .order import in_default_order
+from .replicated import check_replicated
 from .rows import ADVICE_FOR_UNEQUAL_BATCHES
 from .split import MAX_K_FOR_ANY_SHARDS, SplitRows, logits_at, sends_candidates
 from .strided import is_strided, outside_the_graph
@@ -31,11 +30,10 @@ _OF_BEST_K = (
 _CHECKED = (*FLOATS, "ks", "ids")
 
 
-def sample(run: Run, select: Callable[..., Any], check: Check, logits: Any, arguments: dict[str, Any]) -> list[Any]:
-    """`select` finds the candidates of a shard."""
+def sample(local: LocalCalls, logits: Any, call: dict[str, Any]) -> list[Any]:
     if is_compiling() and is_strided(logits.placements):
-        return list(outside_the_graph(sample, run, select, check, logits, arguments))
-    logits, dim, call = in_default_order(logits), from_front(logits, -1), parsed_sample(arguments)
+        return list(outside_the_graph(sample, local, logits, call))
+    logits, dim = in_default_order(logits), from_front(logits, -1)
     # A small `k` counts as a top-k even if it exceeds the vocabulary, whose size the ranks may disagree about.
     in_use = options_in_use(call, TORCH.larger(length_along(logits, dim), MAX_K_FOR_ANY_SHARDS + 1))
     sends_winners = all(option in _OF_WINNERS for option in in_use)
@@ -52,37 +50,37 @@ def sample(run: Run, select: Callable[..., Any], check: Check, logits: Any, argu
             "seed is one number, which also counts the rows, but those of logits are divided among the ranks: "
             f"pass an array of seeds with the shape {rows.shape}{ADVICE_FOR_UNEQUAL_BATCHES}"
         )
-    check_replicated(check, rows, call, _CHECKED)
+    check_replicated(local.check_filters, rows, call, _CHECKED)
     own = own_parameters(rows, call)
     if isinstance(rows, SplitRows):
-        results = _from_candidates(run, select, rows, None if sends_winners else k, own)
+        results = _from_candidates(local, rows, None if sends_winners else k, own)
     else:
-        results = run("sample", rows.keys, own)
+        results = local.sample(rows.keys, own)
     return [rows.joined(part, has_items=part.dim() == logits.dim()) for part in results]
 
 
-def _from_candidates(run: Run, select: Callable[..., Any], rows: SplitRows, k: Any, own: dict[str, Any]) -> Any:
+def _from_candidates(local: LocalCalls, rows: SplitRows, k: Any, own: dict[str, Any]) -> Any:
     """Samples among the best `k` tokens of each shard, or among the shards' winners if `k` is None."""
     shard = rows.keys
     if k is None:
-        own_candidates = _winners(run, rows, own)
+        own_candidates = _winners(local, rows, own)
     else:
-        own_candidates = select(shard, k, mask=own["mask"], nans="last", index_dtype=torch.int32)[:2]
+        own_candidates = local.select(shard, k, mask=own["mask"], nans="last", index_dtype=torch.int32)[:2]
     own_sums: Any = ()
     if own["log_probabilities"] == "vocabulary":
-        own_sums = summarize_shard(run, shard, {"k": 1, "temperature": 1.0, "mask": None})[2]
+        own_sums = summarize_shard(local, shard, {"k": 1, "temperature": 1.0, "mask": None})[2]
     logits, ids, sums, _ = rows.shards.exchange_candidates(*own_candidates, *own_sums)
 
     # A `max_k` that covers the vocabulary lets `ks` turn top-k off. For the padded candidates it would not.
     covers_all = own["max_k"] is not None and holds(own["max_k"] >= rows.x.shape[-1])
     arguments = {**own, "mask": None, "ids": ids, "max_k": None if covers_all else own["max_k"]}
-    results = list(run("sample", logits, arguments))
+    results = list(local.sample(logits, arguments))
     if covers_all and own["survivors"]:
         results[-2:] = [each[..., :k].contiguous() for each in results[-2:]]
     if sums:
         is_sampled = (ids + own["id_offset"] == results[0][..., None]) & (ids >= 0)
         sampled_logits = logits.where(is_sampled, -torch.inf).amax(-1, keepdim=True)
-        results[1] = combine(run, sampled_logits, ShardSums(*sums), 1.0).log_probabilities.squeeze(-1)
+        results[1] = combine(local, sampled_logits, ShardSums(*sums), 1.0).log_probabilities.squeeze(-1)
     return results
 
 
@@ -93,10 +91,10 @@ def _bound_of_candidates(call: dict[str, Any], in_use: list[str]) -> Any:
     return call["k"] if "k" in in_use else call["max_k"]
 
 
-def _winners(run: Run, rows: SplitRows, own: dict[str, Any]) -> tuple[Tensor, Tensor]:
+def _winners(local: LocalCalls, rows: SplitRows, own: dict[str, Any]) -> tuple[Tensor, Tensor]:
     """Returns the logit and the column of the token that each row samples from this rank's shard alone."""
     # A token's random number depends on its id, so this step needs the shard's offset before the exchange.
     first_id = own["id_offset"] + rows.shards.assume_chunks()
-    ids = run("sample", rows.keys, {**own, "id_offset": first_id, "log_probabilities": None})[0][..., None]
+    ids = local.sample(rows.keys, {**own, "id_offset": first_id, "log_probabilities": None})[0][..., None]
     columns = ids.long() - first_id
     return logits_at(rows.keys, columns), columns

@@ -6,7 +6,6 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from ..._arguments.scalars import integer, plain_integer
 from .. import private
 from ..calls.operands import TOPK_LIMIT, expect_k, from_front
 from ..calls.repeating import repeating
@@ -14,8 +13,8 @@ from ..calls.selection import RESULTS
 from ..framework import TORCH
 from ..probes import is_compiling
 from .arguments import own_options, refuse_given_results, rows_of
-from .numbers import Check, check_replicated
 from .order import in_default_order
+from .replicated import Check, check_replicated
 from .split import SplitRows, sends_candidates
 from .strided import is_strided, outside_the_graph
 
@@ -32,11 +31,11 @@ def _alike_on_all_devices(options: dict[str, Any]) -> dict[str, Any]:
     """Options with which every device selects the same elements. Wrong ones stay, for the local call to refuse."""
     options = dict(options)
     # A rule for ties is an error beside a weaker determinism, and must stay one.
-    has_rule = str(options.get("tie_break")) not in ("None", "unspecified")
-    if str(options.get("determinism")) in ("run_to_run", "not_guaranteed") and not has_rule:
+    has_rule = options.get("tie_break") not in (None, "unspecified")
+    if options.get("determinism") in ("run_to_run", "not_guaranteed") and not has_rule:
         options["determinism"] = "gpu_to_gpu"
     # Without a rule for ties, only GPUs of one architecture agree.
-    if str(options.get("tie_break")) == "unspecified":
+    if options.get("tie_break") == "unspecified":
         options["tie_break"] = "prefer_smaller_index"
     return options
 
@@ -57,30 +56,22 @@ def _expect_k_within_rows(k: int, shard_lengths: Tensor, length_in_shape: int) -
 
 
 def select(
-    function: Callable[..., Any],
-    select_plain: Callable[..., Any],
-    check: Check,
-    x: Any,
-    k: int,
-    dim: int,
-    largest: bool,
-    sorted: bool,
-    outputs: dict[str, Any],
-    options: Any,
+    function: Callable[..., Any], select_plain: Callable[..., Any], check: Check, x: Any, outputs: Any, arguments: Any
 ) -> list[Any]:
-    """`function` is `topk` or `select`, and `outputs` are its keywords for the results.
+    """`function` is `topk` or `select`, `outputs` are its keywords for the results, and `arguments` are all others.
 
     `select_plain` is `select`, which finds the candidates of a shard.
     """
     if is_compiling() and is_strided(x.placements):
-        arguments = function, select_plain, check, x, k, dim, largest, sorted, outputs, options
-        return list(outside_the_graph(select, *arguments))
+        return list(outside_the_graph(select, function, select_plain, check, x, outputs, arguments))
+    options = dict(arguments)
+    k, dim, largest, sorted = options.pop("k"), options.pop("dim"), options.pop("largest"), options.pop("sorted")
     refuse_given_results(outputs)
-    x, k, dim = in_default_order(x), plain_integer(k), from_front(x, integer("dim", dim))
+    x, dim = in_default_order(x), from_front(x, dim)
     needs_all = any(options[name] is not None for name in options if name not in _OF_CANDIDATES)
     is_split = not needs_all and outputs.get("tie_counts", False) is False and sends_candidates(x, dim, k)
     rows = SplitRows(x, dim, k) if is_split else rows_of(x, dim)
-    check_replicated(check, rows, {**options, "k": k, "dim": dim}, _CHECKED)
+    check_replicated(check, rows, arguments, _CHECKED)
     options = own_options(rows, options)
     # Ranks with the same rows must get the same results.
     if any(each.is_replicate() and x.device_mesh.size(axis) > 1 for axis, each in enumerate(rows.item_placements)):

@@ -6,7 +6,7 @@ import torch
 from torch import Tensor
 
 from ..._arguments.masks import has_words
-from ..._arguments.scalars import MOST_K, is_integer
+from ..._arguments.scalars import MOST_K
 from ..._arguments.shifted import words_of_slice
 from ..framework import TORCH
 from ..probes import holds, is_compiling
@@ -25,7 +25,7 @@ def sends_candidates(x: Any, dim: int, k: Any, id_offset: int = 0) -> bool:
 
     A call with an invalid `k` or `id_offset` gathers the shards, so that every rank raises the plain call's error.
     """
-    if not (has_shards(x, dim) and is_integer(k) and holds(k > 0) and holds(id_offset >= 0)):
+    if not (has_shards(x, dim) and k is not None and holds(k > 0) and holds(id_offset >= 0)):
         return False
     if not holds(id_offset + x.shape[dim] <= MOST_K):
         return False

@@ -1,7 +1,8 @@
-"""Describes a call with lists to the library's check of numbers, before the lists become arrays on a GPU.
+"""Checks the ranges of the values in list arguments, before the lists become arrays on a GPU.
 
-The CPU engine refuses a number outside its range. A kernel cannot, and clamps it. A call with a `DTensor` on the CPU
-is checked, too: `known` then has the numbers of its tensors, from `_torch/sharded/numbers.py`.
+The CPU engine rejects a value that is out of range, but a kernel can only clamp it. This module describes the call to
+the native `check_numbers`, which raises the CPU engine's error. The sharded path uses the same checks on the CPU, and
+passes the values of its tensors as `known`.
 """
 
 from collections.abc import Mapping, Sequence
@@ -10,8 +11,7 @@ from typing import Any
 from .. import _native
 from .._arguments.lists import Described, leaves_of, shape_of
 from .._arguments.masks import has_words
-from .._arguments.parameters import FLOATS
-from .._arguments.scalars import is_bool, is_integer, is_readable, plain_integer
+from .._arguments.scalars import FLOATS, is_bool, is_integer, is_readable, plain_integer
 from .._frameworks import Framework
 from .._torch.probes import is_compiling, is_plain_tensor_on_cpu, is_symbol, is_tensor
 
@@ -30,9 +30,8 @@ def has_list(arguments: Mapping[str, Any]) -> bool:
 
 
 def _is_on_host(leaf: Any) -> bool:
-    return (is_plain_tensor_on_cpu(leaf) if is_tensor(leaf) else hasattr(leaf, "__array_interface__")) and is_readable(
-        leaf
-    )
+    has_host_memory = is_plain_tensor_on_cpu(leaf) if is_tensor(leaf) else hasattr(leaf, "__array_interface__")
+    return has_host_memory and is_readable(leaf)
 
 
 def _numbers(given: Sequence[Any]) -> list[Any] | None:
@@ -57,17 +56,18 @@ def _array(framework: Framework, name: str, given: Any) -> tuple[list[int], list
 def _check(framework: Framework, x: Any, shape: Sequence[int], index_dtype: str, described: Described) -> None:
     has_tensors = any(is_tensor(numbers) for _, numbers in described.values())
     if is_tensor(x) and (is_compiling() or has_tensors or framework.way(x, None) == "operator"):
-        from .._torch.operators import check_in_trace
+        from .._torch.operators.range_check import check_in_trace
 
         check_in_trace(list(shape), index_dtype, described)
     else:
         _native.check_numbers(list(shape), index_dtype, described)
 
 
-def check_selection(
-    framework: Framework, x: Any, arguments: Mapping[str, Any], known: Described | None = None, index_dtype: Any = None
-) -> None:
-    """For a call with a list. The `arguments` have its `k` and `dim`."""
+def check_selection(framework: Framework, x: Any, arguments: Mapping[str, Any], known: Described | None = None) -> None:
+    """Checks a call of `topk`, `select`, `sparsify` or `topk_packed`. Only the last lacks `dim` in its `arguments`."""
+    arguments = {"dim": 0, **arguments}
+    if arguments["dim"] is None:
+        return
     described: Described = {
         name: _array(framework, name, arguments[name]) for name in _ARRAYS if arguments.get(name) is not None
     }
@@ -78,7 +78,7 @@ def check_selection(
     described["mask has words"] = [], [int(has_words(framework, arguments.get("mask")))]
     described["skip_negative_infinity"] = [], [int(is_bool(skips) and bool(skips))]
     try:
-        name = "int64" if index_dtype is None else framework.dtype_name(index_dtype)
+        name = "int64" if arguments.get("index_dtype") is None else framework.dtype_name(arguments["index_dtype"])
     except TypeError:
         # The native module says what is wrong with it.
         return
@@ -88,19 +88,18 @@ def check_selection(
 def check_filters(
     framework: Framework, logits: Any, arguments: Mapping[str, Any], known: Described | None = None
 ) -> None:
-    of_tensors = known or {}
+    """Checks a call of `sample`, `filter_logits` or `log_softmax_topk`."""
+    known = known or {}
 
     def has_numbers(name: str) -> bool:
-        return name in of_tensors or isinstance(arguments.get(name), (list, tuple))
+        return name in known or isinstance(arguments.get(name), (list, tuple))
 
     def check(index_dtype: str, names: Sequence[str], shape: Sequence[int] = logits.shape) -> None:
-        described = {
-            name: of_tensors[name] if name in of_tensors else _array(framework, name, arguments[name]) for name in names
-        }
+        described = {name: known[name] if name in known else _array(framework, name, arguments[name]) for name in names}
         _check(framework, logits, shape, index_dtype, described)
 
     # A scalar is checked as the argument of a single row.
-    scalars = [name for name in FLOATS if name in of_tensors and not of_tensors[name][0]]
+    scalars = [name for name in FLOATS if name in known and not known[name][0]]
     if scalars:
         check("", scalars, logits.shape[-1:])
     floats = [name for name in FLOATS if has_numbers(name) and name not in scalars]
@@ -110,13 +109,3 @@ def check_filters(
         check("int32", ("ks", "max_k"))
     if has_numbers("ids"):
         check("int32", ("ids", "id_offset"))
-
-
-def check_job(job: str, framework: Framework, first: Any, arguments: Mapping[str, Any]) -> None:
-    """For a call with a list."""
-    if job in ("sample", "filter_logits", "log_softmax_topk"):
-        check_filters(framework, first, arguments)
-    elif job == "topk_packed":
-        check_selection(framework, first, {**arguments, "dim": 0})
-    elif job == "sparsify" and arguments["dim"] is not None:
-        check_selection(framework, first, arguments)

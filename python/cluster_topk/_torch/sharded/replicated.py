@@ -14,11 +14,12 @@ from torch import Tensor
 from torch.distributed.tensor import DTensor
 
 from ..._arguments.lists import Described
+from ..._frameworks import Framework
 from ..framework import TORCH
 from .rows import Rows, is_sharded
 
-# The check of a call. It gets the arguments, and the values of those among them that are tensors or floats.
-Check = Callable[[Mapping[str, Any], Described], None]
+# A check of `_functions/ranges.py`. Its last parameter has the values of the arguments that are tensors or floats.
+Check = Callable[[Framework, Any, Mapping[str, Any], Described], None]
 
 
 def check_replicated(check: Check, rows: Rows, arguments: Mapping[str, Any], names: Sequence[str]) -> None:
@@ -30,7 +31,8 @@ def check_replicated(check: Check, rows: Rows, arguments: Mapping[str, Any], nam
         # The local call checks a float even if it has no rows. Outside the mesh, it runs on meta tensors and does not.
         given = {name: value for name, value in given.items() if not isinstance(value, float)}
     if given:
-        check(arguments, {name: _described(name, value) for name, value in given.items() if _is_readable(value)})
+        known = {name: _described(name, value) for name, value in given.items() if _is_readable(value)}
+        check(TORCH, rows.x, arguments, known)
 
 
 def _is_readable(value: Any) -> bool:
