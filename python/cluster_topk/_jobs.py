@@ -4,8 +4,8 @@ from typing import Any, NamedTuple
 
 from . import _native
 from ._arguments.scalars import expect_one_k
-from ._frameworks import looked_up
-from ._helpers.locks import lock_of
+from ._frameworks import cached_framework
+from ._helpers.locks import get_lock
 from ._options import Nans
 from ._torch.probes import is_compiling
 
@@ -66,13 +66,13 @@ class Merged(NamedTuple):
 
 
 def _copied(array: Any) -> Any:
-    framework = looked_up("best", array)
+    framework = cached_framework("best", array)
     return framework.converted(array, framework.dtype_name(array.dtype))
 
 
 def _expect_like(best: Any, x: Any) -> None:
     """Refuses a chunk `x` that differs from the earlier ones. `best` are the best values of those."""
-    if looked_up("x", x).array is not looked_up("best.values", best).array:
+    if cached_framework("x", x).array is not cached_framework("best.values", best).array:
         raise TypeError(f"x is of {type(x)}: it must be of {type(best)}, as the earlier chunks")
     if x.dtype != best.dtype:
         raise TypeError(f"x has the dtype {x.dtype}: it must be {best.dtype}, as in the earlier chunks")
@@ -117,7 +117,7 @@ class Accumulator:
         self._columns_so_far = 0
 
     def __getstate__(self) -> dict[str, Any]:
-        with lock_of(self):
+        with get_lock(self):
             state = {name: value for name, value in vars(self).items() if name != "_lock"}
             # The caller reads the state later, when another `add` may be overwriting these arrays.
             if self.best is not None:
@@ -141,12 +141,12 @@ class Accumulator:
 
             return Merged(*add_outside_the_graph(self, x, ids, mask))
         expect_one_k(self._arguments["k"])
-        framework = looked_up("x", x)
-        if framework.way(x, None) != "direct":
+        framework = cached_framework("x", x)
+        if framework.dispatch_path(x, None) != "direct":
             framework.expect_readable("x", x)
             raise TypeError("this call has no gradient and cannot be traced: pass a plain tensor, such as x.detach()")
         arguments = {"ids": ids, "mask": mask, **self._arguments}
-        with lock_of(self):
+        with get_lock(self):
             if self.best is not None:
                 _expect_like(self.best[0], x)
             # The native module also counts the chunk. Here, a KeyboardInterrupt could come between the two steps.

@@ -5,7 +5,7 @@ from typing import Any, Literal, TypedDict
 # The default of a parameter that is needed, unless the call gives it in another way. See `_shown_with_defaults`.
 REQUIRED: Any = None
 # The default of a parameter for which leaving it out differs from passing any value, for example by an error.
-UNSAID: Any = ...
+OMITTED: Any = ...
 
 Nans = Literal["largest", "smallest", "last", "by_sign_and_payload"]
 TieBreak = Literal["prefer_smaller_index", "prefer_larger_index", "unspecified"]

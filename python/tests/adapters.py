@@ -14,7 +14,7 @@ import pytest
 import torch
 
 from cluster_topk import _native, tuning
-from cluster_topk._frameworks import framework_of
+from cluster_topk._frameworks import get_framework
 from cluster_topk.integrations import _comparison, _indexer, _log, _order
 
 # The end of the log message that warns that a call which falls back to the original may not be deterministic.
@@ -171,7 +171,7 @@ def preferring_prefill(out, x, options, raw):
 
     k = out.shape[1]
     call = (x, k, -1, True, "order" in options, options), (False, out, raw, *[False] * 4)
-    of_call = class_of(_native.tuning_status(framework_of("x", x), *call))
+    of_call = class_of(_native.tuning_status(get_framework("x", x), *call))
     of_prefills = {"rows": [512, 2**20], "length": [1, 32 * k], "variant": "prefill-t64"}
     with tempfile.TemporaryDirectory() as folder:
         file = pathlib.Path(folder, "table.json")

@@ -180,7 +180,7 @@ def test_prepared_calls_can_be_captured_under_a_new_limit(a100: dict[str, str]) 
     import emulated
     from cluster_topk import _frameworks, _native, set_cooperative_share
     x = emulated.empty((1, 2**25), "float32")
-    call = _frameworks.framework_of("x", x), (x, K, -1, True, True, {}), (True, True, *[False] * 5)
+    call = _frameworks.get_framework("x", x), (x, K, -1, True, True, {}), (True, True, *[False] * 5)
     _native.prepare_select(*call, [x.shape])
     seen = []
     for share in (1, 0):

@@ -26,7 +26,7 @@ LAYERS = [
     ("_torch.derivatives",),
     ("_torch.calls",),
     ("_torch.framework",),
-    ("_torch.ways",),
+    ("_torch.dispatch_paths",),
     ("_frameworks",),
     ("_arguments",),
     ("_torch.probes", "_torch.storage", "_torch.timing", "_torch.variable"),
@@ -34,7 +34,9 @@ LAYERS = [
     ("_helpers", "_native", "_options", "_torch"),
 ]
 # The lookup loads torch's side of the interface once a tensor arrives.
-UPWARDS = {("cluster_topk._frameworks.lookup", f"cluster_topk._torch.{name}") for name in ("framework", "ways")}
+UPWARDS = {
+    ("cluster_topk._frameworks.lookup", f"cluster_topk._torch.{name}") for name in ("framework", "dispatch_paths")
+}
 
 
 def name_of(path):

@@ -18,7 +18,7 @@ from cluster_topk import (
     topk,
     topk_packed,
 )
-from cluster_topk._frameworks import looked_up
+from cluster_topk._frameworks import cached_framework
 
 pytestmark = pytest.mark.filterwarnings("error::UserWarning")
 DRAW = {"seed": 0, "position": 0}
@@ -258,7 +258,7 @@ def test_a_slice_of_wider_words_is_read_in_place(kind, row_map, monkeypatch):
     given, words = kind.put(x), pack_mask(kind.put(allowed))[:, 3:]
     flags = allowed[row_map or [0, 1, 2], 96:166]
     wanted = [expected(row, 4, allowed=own)[1].tolist() for row, own in zip(x, flags, strict=True)]
-    monkeypatch.setattr(type(looked_up("x", given)), "converted", None)
+    monkeypatch.setattr(type(cached_framework("x", given)), "converted", None)
     assert kind.get(topk(given, 4, mask=words, mask_rows=row_map).indices).tolist() == wanted
     if row_map is None:
         assert kind.get(sample(given, 1, mask=words, **DRAW).tokens).tolist() == [row[0] for row in wanted]

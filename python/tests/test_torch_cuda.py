@@ -112,7 +112,7 @@ import os, torch
 from cluster_topk import pack_mask
 from cluster_topk._torch.framework import Torch
 
-allowed, packed, calls = torch.tensor([True, False, True] + [False] * 29, device="cuda"), Torch.packed, []
+allowed, packed, calls = torch.tensor([True, False, True] + [False] * 29, device="cuda"), Torch.pack_bits, []
 if "EMULATED_CUDA" in os.environ:
     from emulated_cuda import kernels_on_cpu
 
@@ -120,7 +120,7 @@ if "EMULATED_CUDA" in os.environ:
     # No graph can hold a kernel of torch there, so their result is made beforehand.
     known = packed(Torch(), allowed.view(1, 32))
     packed = lambda *_: known
-Torch.packed = lambda *arguments: calls.append(1) or packed(*arguments)
+Torch.pack_bits = lambda *arguments: calls.append(1) or packed(*arguments)
 for _ in ("cold", "warm"):
     graph = torch.cuda.CUDAGraph()
     with torch.cuda.graph(graph):

@@ -19,7 +19,7 @@ from tables import FOLLOWED, HURRIED, class_of, rewrite, small_entry, table_file
 
 from cluster_topk import plan, set_dependent_launches, tuning
 from cluster_topk.__main__ import main
-from cluster_topk._frameworks import framework_of
+from cluster_topk._frameworks import get_framework
 from cluster_topk._tuning import tune
 from cluster_topk._tuning.indexer_orders import DEFAULT_ORDER
 from cluster_topk.integrations import _indexer, _order, sglang, vllm
@@ -135,7 +135,7 @@ def untimed_command(file, monkeypatch):
         out = phantom((x.shape[0], k), "int32")
         wanted = wanted[0], out, wanted[2] and phantom(out.shape, "int32"), *wanted[3:]
         arguments = x, k, -1, True, options.pop("sorted"), options
-        status = _indexer._native.tuning_status(framework_of("x", x), arguments, wanted)
+        status = _indexer._native.tuning_status(get_framework("x", x), arguments, wanted)
         made.append({**template, **class_of(status)})
 
     def run(arguments):

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from .. import _native
 from .._torch.probes import is_compiling, is_traced_numpy_number
-from .scalars import converts_to, expect_readable, has_bools, wrong_class, wrong_dtype
+from .scalars import converts_to, expect_readable, has_bools, wrong_dtype, wrong_type
 
 if TYPE_CHECKING:
     from .._frameworks import Framework
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 # Of these arguments only the 64 bits count, so they may have a sign or not.
 _BIT_PATTERNS = ("seed", "position")
 # For the library's check: by its name, the shape of each argument, and its numbers if the host has them.
-Described = dict[str, tuple[list[int], list[Any] | None]]
+Descriptions = dict[str, tuple[list[int], list[Any] | None]]
 
 
 class Words(list[Any]):
@@ -38,18 +38,18 @@ def _plain(numbers: Any) -> Any:
     return [_plain(each) for each in numbers] if isinstance(numbers, (list, tuple)) else numbers
 
 
-def shape_of(given: Any) -> list[int]:
+def nested_shape(given: Any) -> list[int]:
     """That of an array, or of nested lists by their first elements."""
     if isinstance(given, (list, tuple)):
-        return [len(given), *(shape_of(given[0]) if given else [])]
+        return [len(given), *(nested_shape(given[0]) if given else [])]
     return [] if isinstance(given, (int, float)) or is_traced_numpy_number(given) else list(getattr(given, "shape", ()))
 
 
-def leaves_of(numbers: Any) -> list[Any]:
+def flatten_list(numbers: Any) -> list[Any]:
     """The elements of nested lists in one flat list."""
     if not isinstance(numbers, (list, tuple)):
         return [numbers]
-    return [leaf for each in numbers for leaf in leaves_of(each)]
+    return [leaf for each in numbers for leaf in flatten_list(each)]
 
 
 def _signed(numbers: Any, wraps: bool) -> Any:
@@ -69,12 +69,12 @@ def _stacked_flags(framework: Framework, like: Any, name: str, flags: Any) -> An
         if getattr(flags, "device", None) != getattr(like, "device", None):
             raise ValueError(f"a part of {name} is on {flags.device}: it must be on {like.device}")
         return framework.readable(name, flags)
-    if not any(isinstance(leaf, framework.array) for leaf in leaves_of(flags)):
+    if not any(isinstance(leaf, framework.array) for leaf in flatten_list(flags)):
         return listed(framework, like, name, flags, "bool")
     parts = [_stacked_flags(framework, like, name, part) for part in flags]
     if any(part.shape != parts[0].shape for part in parts):
         raise ValueError(f"{name} is a list whose parts differ in shape: they must have one")
-    with framework.working(like):
+    with framework.device_context(like):
         return framework.module.stack(parts)
 
 
@@ -84,7 +84,7 @@ def listed(framework: Framework, like: Any, name: str, numbers: Sequence[Any], d
         raise RuntimeError(f"{name} is a list, which a CUDA graph cannot read: pass an array")
     if are_words(numbers):
         return _listed_words(framework, like, name, numbers)
-    leaves = leaves_of(numbers)
+    leaves = flatten_list(numbers)
     if dtype == "bool" and any(isinstance(leaf, framework.array) for leaf in leaves):
         return _stacked_flags(framework, like, name, numbers)
     for leaf in leaves:
@@ -98,19 +98,19 @@ def listed(framework: Framework, like: Any, name: str, numbers: Sequence[Any], d
 
 def _listed_words(framework: Framework, like: Any, name: str, words: Sequence[Any]) -> Any:
     """A framework would take longer to read the words of a vocabulary than a call takes to select from it."""
-    if not is_compiling() and framework.way(like, None) != "operator":
-        shape = shape_of(words)
+    if not is_compiling() and framework.dispatch_path(like, None) != "operator":
+        shape = nested_shape(words)
         if elements := _native.bytes_of_words(words, shape):
-            return framework.moved(framework.of_bytes(elements, "int32").reshape(shape), like)
+            return framework.to_device(framework.from_bytes(elements, "int32").reshape(shape), like)
     return _converted(framework, like, name, _plain(words), "int32")
 
 
 def _converted(framework: Framework, like: Any, name: str, numbers: Any, dtype: str) -> Any:
     try:
-        host = framework.on_host(numbers, dtype)
+        host = framework.from_list(numbers, dtype)
     except (TypeError, ValueError, OverflowError, RuntimeError) as error:
         raise ValueError(f"{name} is a list that does not make an array of {dtype}: {error}") from None
-    return framework.moved(host, like)
+    return framework.to_device(host, like)
 
 
 def wrong_leaf(name: str, dtype: str, given: object) -> TypeError:
@@ -124,7 +124,7 @@ def bytes_of_flags(framework: Framework, like: Any, name: str, flags: Any) -> An
     if isinstance(flags, (list, tuple)):
         flags = listed(framework, like, name, flags, "bool")
     if not issubclass(type(flags), framework.array):
-        raise wrong_class(name, flags, f"of {framework.array}")
+        raise wrong_type(name, flags, f"of {framework.array}")
     if framework.dtype_name(flags.dtype) != "bool":
         raise wrong_dtype(name, flags, "bool")
     return flags.view(framework.module.uint8)

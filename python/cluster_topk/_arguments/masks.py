@@ -7,9 +7,9 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from .. import _native
-from .._torch.probes import holds
-from .lists import are_words, shape_of
-from .scalars import expect_readable, is_integer, plain_integer, wrong_class, wrong_dtype
+from .._torch.probes import guard_or_false
+from .lists import are_words, nested_shape
+from .scalars import expect_readable, is_integer, unwrap_integer, wrong_dtype, wrong_type
 from .shifted import from_begins
 
 if TYPE_CHECKING:
@@ -35,12 +35,12 @@ def words(framework: Framework, allowed: Any) -> Any:
             return packed
     *rows, length = allowed.shape
     count = (length + 31) // 32
-    with framework.working(allowed):
+    with framework.device_context(allowed):
         # A trace cannot tell either of a length that depends on data.
-        if not holds(length % 32 == 0):
+        if not guard_or_false(length % 32 == 0):
             framework.assume(32 * count - length >= 0)
             allowed = framework.padded(allowed, 32 * count, False)
-        return framework.packed(allowed.reshape((*rows, count, 32)))
+        return framework.pack_bits(allowed.reshape((*rows, count, 32)))
 
 
 def mask_words(
@@ -56,7 +56,7 @@ def mask_words(
     if isinstance(mask, (list, tuple)):
         mask = framework.listed(like, "mask", mask, "bool")
     if not issubclass(type(mask), framework.array):
-        raise wrong_class("mask", mask, f"of {framework.array}")
+        raise wrong_type("mask", mask, f"of {framework.array}")
     options = {name: value for name, value in (options or {}).items() if value is not None}
     shape = list(shape) or [1]
     dtype = framework.dtype_name(mask.dtype)
@@ -110,7 +110,7 @@ def has_words(framework: Framework, mask: Any) -> bool:
     return framework.dtype_name(mask.dtype) in _WORDS if is_array else are_words(mask)
 
 
-def expect_words_of_rows(framework: Framework, x: Any, dim: Any, options: Mapping[str, Any]) -> None:
+def expect_unambiguous_words(framework: Framework, x: Any, dim: Any, options: Mapping[str, Any]) -> None:
     """Refuses words that `pack_mask` could have made of booleans for `x`, if these would select other keys.
 
     Only the public functions do so. The operators take such words, since exported programs may have them.
@@ -118,7 +118,7 @@ def expect_words_of_rows(framework: Framework, x: Any, dim: Any, options: Mappin
     mask: Any = options.get("mask")
     if not has_words(framework, mask):
         return
-    dim = plain_integer(dim)
+    dim = unwrap_integer(dim)
     if is_integer(dim) and dim != -1 and -len(x.shape) <= dim < len(x.shape) - 1:
         raise ValueError(
             "mask holds words, and dim is not the last dimension: pass booleans of the shape of x, or for such words "
@@ -129,7 +129,7 @@ def expect_words_of_rows(framework: Framework, x: Any, dim: Any, options: Mappin
     is_ragged = options.get("offsets") is not None or options.get("begins") is not None
     if options.get("starts") is not None:
         cause, remedy = "they count from the start of each row", "mask_rows"
-    elif is_ragged and len(shape_of(mask)) == 1:
+    elif is_ragged and len(nested_shape(mask)) == 1:
         cause, remedy = "they count from where each row begins", "a row of words for each row, or mask_rows"
     else:
         return
@@ -193,7 +193,7 @@ def flattened(framework: Framework, x: Any, mask: Any) -> Any:
     if are_booleans and mask.shape != x.shape and broadcasts(mask.shape, x.shape):
         mask = framework.module.broadcast_to(mask, x.shape)
     if mask.shape == x.shape:
-        with framework.working(mask):
+        with framework.device_context(mask):
             return mask.reshape((-1,))
     flat_shape = [math.prod(x.shape)]
     if are_booleans and len(x.shape) > 1 and list(mask.shape) != flat_shape:

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 _FAR = 2**61
 
 
-def integers(framework: Framework, like: Any, name: str, given: Any) -> Any:
+def to_int64(framework: Framework, like: Any, name: str, given: Any) -> Any:
     """An option as int64."""
     if isinstance(given, (list, tuple)):
         return framework.listed(like, name, given, "int64")
@@ -21,21 +21,21 @@ def integers(framework: Framework, like: Any, name: str, given: Any) -> Any:
     if dtype != "uint64":
         return wide
     # A number that has wrapped around stays beyond all keys.
-    with framework.working(wide):
+    with framework.device_context(wide):
         return framework.module.where(wide < 0, _FAR, wide)
 
 
 def ragged_rows(framework: Framework, like: Any, options: Mapping[str, Any]) -> tuple[Any, Any]:
     """Where they begin and end."""
     if options.get("offsets") is not None:
-        offsets = integers(framework, like, "offsets", options["offsets"])
+        offsets = to_int64(framework, like, "offsets", options["offsets"])
         return offsets[:-1], offsets[1:]
-    return integers(framework, like, "begins", options["begins"]), integers(framework, like, "ends", options["ends"])
+    return to_int64(framework, like, "begins", options["begins"]), to_int64(framework, like, "ends", options["ends"])
 
 
-def sizes_of_grouped_rows(framework: Framework, sizes: Any, next_n: int, rows: Sequence[int]) -> Any:
+def expand_group_sizes(framework: Framework, sizes: Any, next_n: int, rows: Sequence[int]) -> Any:
     """Returns the length or end of each row, given the int64 `sizes` of the last row in each group of `next_n`."""
-    return (sizes.clip(0, _FAR)[..., None] - (next_n - 1) + framework.counting(sizes, next_n)).reshape(tuple(rows))
+    return (sizes.clip(0, _FAR)[..., None] - (next_n - 1) + framework.arange(sizes, next_n)).reshape(tuple(rows))
 
 
 def _windows(framework: Framework, x: Any, options: Mapping[str, Any], rows: Sequence[int]) -> tuple[Any, Any]:
@@ -48,12 +48,12 @@ def _windows(framework: Framework, x: Any, options: Mapping[str, Any], rows: Seq
     name = "ends" if options.get("lengths") is None else "lengths"
     if options.get(name) is None:
         return None, framework.allocate(x, tuple(rows), "int64", _FAR)
-    lengths = integers(framework, x, name, options[name]).clip(0, _FAR)
+    lengths = to_int64(framework, x, name, options[name]).clip(0, _FAR)
     next_n = int(options.get("next_n") or 1)
     if next_n > 1:
-        lengths = sizes_of_grouped_rows(framework, lengths, next_n, rows)
+        lengths = expand_group_sizes(framework, lengths, next_n, rows)
     if name == "ends":
-        lengths = lengths - integers(framework, x, "starts", options["starts"]).clip(0, _FAR)
+        lengths = lengths - to_int64(framework, x, "starts", options["starts"]).clip(0, _FAR)
     return None, lengths
 
 
@@ -64,9 +64,9 @@ def rows_in_pages(
 
     Returns the begins and the ends of ragged rows, and for others None and their lengths.
     """
-    with framework.working(x):
+    with framework.device_context(x):
         begins, lengths = _windows(framework, x, options, rows)
-        offsets = integers(framework, x, "index_offsets", options["index_offsets"])
+        offsets = to_int64(framework, x, "index_offsets", options["index_offsets"])
         lengths = lengths.clip(None, framework.module.where(offsets < 0, 0, slots - offsets.clip(0, None)))
         return begins, lengths if begins is None else begins + lengths
 
@@ -76,9 +76,9 @@ def row_starts(framework: Framework, like: Any, dimensions: Sequence[tuple[int, 
     rows, the innermost first."""
     shape = tuple(count for count, _ in reversed(dimensions))
     terms = [
-        framework.counting(like, count, pitch, dtype).reshape((count, *[1] * place))
+        framework.arange(like, count, pitch, dtype).reshape((count, *[1] * place))
         for place, (count, pitch) in enumerate(dimensions)
         if pitch > 0
     ]
-    with framework.working(like):
+    with framework.device_context(like):
         return framework.module.broadcast_to(sum(terms[1:], terms[0]), shape)

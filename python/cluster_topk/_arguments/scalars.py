@@ -15,13 +15,13 @@ from typing import Any, Literal
 from .. import _native
 from .._torch.probes import (
     as_tensor,
-    holds,
+    guard_or_false,
     is_compiling,
     is_float_symbol,
-    is_open,
     is_symbol,
     is_tensor,
     is_traced_numpy_number,
+    may_be_symbolic,
 )
 
 # Takes an argument's name and value, and returns the value as a plain Python object or a symbol.
@@ -30,15 +30,15 @@ Parsers = Mapping[str, Parser]
 Among = Literal["survivors", "vocabulary"]
 
 # The greatest `k` of a function that allows one above the length of the rows.
-MOST_K = 2**31 - 1
+MAX_K = 2**31 - 1
 # None stands for these if a call leaves them out, since `x` may come as `input`.
 _REQUIRED = ("x", "logits", "k")
-FLOATS = ("temperature", "min_p", "top_p")
+FLOAT_PARAMETERS = ("temperature", "min_p", "top_p")
 # The parameters of sampling that take a scalar, or an array or list with one value per row.
-PARAMETERS = ("seed", "position", *FLOATS)
+ROW_PARAMETERS = ("seed", "position", *FLOAT_PARAMETERS)
 
 
-def wrong_class(name: str, value: Any, required: str) -> TypeError:
+def wrong_type(name: str, value: Any, required: str) -> TypeError:
     if value is None and name in _REQUIRED:
         return TypeError(f"{name} is missing: it must be {required}")
     return TypeError(f"{name} is of {type(value)}: it must be {required}")
@@ -55,32 +55,32 @@ def unsupported_dtensor(name: str) -> TypeError:
     )
 
 
-def are_several(value: Any) -> bool:
+def has_multiple_values(value: Any) -> bool:
     """Whether it is a list, or an array of any library that cannot stand for one number."""
     return isinstance(value, (list, tuple, range)) or any(size != 1 for size in getattr(value, "shape", ()))
 
 
 def _not_a_number(name: str, value: Any, required: str) -> TypeError:
-    if name == "k" and are_several(value):
+    if name == "k" and has_multiple_values(value):
         required += ". For a k of each row pass them as ks, and the largest of them as k"
-    elif name in (*PARAMETERS, "index_offsets") and are_several(value):
+    elif name in (*ROW_PARAMETERS, "index_offsets") and has_multiple_values(value):
         required += ", or have one for each row as a list or an array"
     elif has_bools(value):
         required += ", not a bool"
-    return wrong_class(name, value, required)
+    return wrong_type(name, value, required)
 
 
 def expect_one_k(k: Any) -> None:
     """For a function that has no `ks`, which the usual refusal would advise."""
-    if not isinstance(k, int) and are_several(k):
-        raise wrong_class("k", k, "one integer for all rows")
+    if not isinstance(k, int) and has_multiple_values(k):
+        raise wrong_type("k", k, "one integer for all rows")
 
 
 def expect_within_limit(what: str, number: Any) -> None:
     """Refuses too large a number, for a caller that would copy arrays before the native module does so."""
     # A condition on a symbol would limit the sizes of an exported program.
-    if isinstance(number, int) and not is_open(number) and number > MOST_K:
-        raise ValueError(f"{what} is {number}: it must be at most {MOST_K}")
+    if isinstance(number, int) and not may_be_symbolic(number) and number > MAX_K:
+        raise ValueError(f"{what} is {number}: it must be at most {MAX_K}")
 
 
 def expect_length(length: int) -> None:
@@ -129,11 +129,11 @@ def flag(name: str, value: Any) -> bool:
     if type(value) is bool:
         return value
     if not is_bool(value):
-        raise wrong_class(name, value, "a bool")
+        raise wrong_type(name, value, "a bool")
     return bool(value)
 
 
-def plain_integer(value: Any) -> Any:
+def unwrap_integer(value: Any) -> Any:
     """The int for an integer in any other form, such as an array without dimensions. All else stays as it is."""
     if value is None or isinstance(value, (int, float)) or is_symbol(value) or has_bools(value):
         return value
@@ -157,7 +157,7 @@ def is_integer(value: Any) -> bool:
 def any_integer(name: str, value: Any) -> Any:
     if type(value) is int:
         return value
-    value = plain_integer(value)
+    value = unwrap_integer(value)
     if not is_integer(value):
         expect_readable(name, value)
         raise _not_a_number(name, value, "an integer")
@@ -186,17 +186,17 @@ def _too_large(name: str) -> OverflowError:
 
 def bits(name: str, value: Any) -> Any:
     """An integer of 64 bits, with or without a sign."""
-    # `holds` is slow. It is needed only for symbols, which the compiler shows as ints.
+    # `guard_or_false` is slow. It is needed only for symbols, which the compiler shows as ints.
     if type(value) is int and not is_compiling() and -(2**63) <= value < 2**64:
         return value
     value = any_integer(name, value)
-    if isinstance(value, int) and (holds(value < -(2**63)) or holds(value >= 2**64)):
+    if isinstance(value, int) and (guard_or_false(value < -(2**63)) or guard_or_false(value >= 2**64)):
         raise _too_large(name)
     return value
 
 
 def _expect_int64(name: str, value: Any) -> Any:
-    if type(value) is int and holds(value >= 2**63):
+    if type(value) is int and guard_or_false(value >= 2**63):
         raise ValueError(f"{name} is {value}: int64 cannot hold it")
     return value
 
@@ -208,7 +208,7 @@ def integer(name: str, value: Any) -> Any:
 def _signed_bits(name: str, value: Any) -> Any:
     """Returns the int64 that has the bits of a 64-bit integer, because torch's operators take no unsigned ones."""
     value = bits(name, value)
-    return value - 2**64 if type(value) is int and holds(value >= 2**63) else value
+    return value - 2**64 if type(value) is int and guard_or_false(value >= 2**63) else value
 
 
 def _to_float(value: Any) -> Any:
@@ -240,14 +240,14 @@ def _string(name: str, value: Any) -> str:
 
 
 def parameter(name: str, value: Any) -> Any:
-    """Parses one of `PARAMETERS`. Tensors, lists and the NumPy scalars of compiled code are returned unchanged."""
+    """Parses one of `ROW_PARAMETERS`. Tensors, lists and the NumPy scalars of compiled code are returned unchanged."""
     if type(value) not in (int, float):
         if is_traced_numpy_number(value) or isinstance(value, (list, tuple)) or is_tensor(value):
             return value
         # This is an array of another framework. NumPy's scalars have `__dlpack__` too, but no length.
         if hasattr(value, "__dlpack__") and hasattr(value, "__len__"):
-            raise wrong_class(name, value, "of <class 'torch.Tensor'>")
-    return number(name, value) if name in FLOATS else _signed_bits(name, value)
+            raise wrong_type(name, value, "of <class 'torch.Tensor'>")
+    return number(name, value) if name in FLOAT_PARAMETERS else _signed_bits(name, value)
 
 
 def _optional(parser: Parser) -> Parser:
@@ -264,7 +264,7 @@ SELECTION_PARSERS: Parsers = {
     **dict.fromkeys(("nans", "determinism", "tie_break", "order"), _optional(_string)),
     "next_n": _optional(integer),
 }
-_FILTERS: Parsers = {**dict.fromkeys(PARAMETERS, parameter), "k": _optional(_signed_bits), "top_p_among": _string}
+_FILTERS: Parsers = {**dict.fromkeys(ROW_PARAMETERS, parameter), "k": _optional(_signed_bits), "top_p_among": _string}
 FILTER_PARSERS: Parsers = {**_FILTERS, "keep_ties": flag}
 SAMPLE_PARSERS: Parsers = {**_FILTERS, "id_offset": integer, "survivors": flag, "log_probabilities": _optional(_string)}
 LOG_SOFTMAX_PARSERS: Parsers = {"k": bits, "temperature": parameter}
@@ -299,16 +299,16 @@ def parse_for_operator(parsers: Parsers, arguments: Mapping[str, Any]) -> dict[s
 
 def top_k_arguments(k: Any, ks: Any, max_k: Any) -> dict[str, Any]:
     """The arguments by name, if they fit together."""
-    if k is not None and not isinstance(k, int) and are_several(k):
-        raise wrong_class("k", k, "one integer for all rows. For a k of each row pass them as ks, in its place")
+    if k is not None and not isinstance(k, int) and has_multiple_values(k):
+        raise wrong_type("k", k, "one integer for all rows. For a k of each row pass them as ks, in its place")
     if k is not None and ks is not None:
         raise TypeError("k and ks are both given: pass one of them. A bound of ks, which is faster on a GPU, is max_k")
     if max_k is not None:
         if ks is None:
             raise TypeError("max_k is given without ks, of which it is the bound: for all rows alike pass k")
         max_k = any_integer("max_k", max_k)
-        if holds(max_k < 1) or holds(max_k > MOST_K):
-            raise ValueError(f"max_k is {max_k}: it must be from 1 to {MOST_K}, or None")
+        if guard_or_false(max_k < 1) or guard_or_false(max_k > MAX_K):
+            raise ValueError(f"max_k is {max_k}: it must be from 1 to {MAX_K}, or None")
     return {"k": k, "ks": ks, "max_k": max_k}
 
 
@@ -326,7 +326,7 @@ def checked_best_groups(groups: Any, best_groups: Any) -> Any:
     if best_groups is not None:
         return best_groups
     groups = any_integer("groups", groups)
-    if holds(groups > 1):
+    if guard_or_false(groups > 1):
         raise ValueError("groups needs best_groups: how many of the groups are selected for a token")
     return 1
 
@@ -335,6 +335,6 @@ def checked_min_tokens(given: Any) -> Any:
     if given is None:
         return 0
     given = any_integer("min_tokens_to_keep", given)
-    if holds(given < 0):
+    if guard_or_false(given < 0):
         raise ValueError(f"min_tokens_to_keep is {given}: it must not be negative")
     return given

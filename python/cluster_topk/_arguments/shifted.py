@@ -6,7 +6,7 @@ import math
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from .rows import integers, ragged_rows
+from .rows import ragged_rows, to_int64
 
 if TYPE_CHECKING:
     from .._frameworks import Framework
@@ -25,10 +25,10 @@ class Overlapping(NamedTuple):
 
 def from_begins(framework: Framework, packed: Any, length: int, options: Mapping[str, Any]) -> Any:
     """The mask for the rows that the options name. `packed` has a bit for each of the `length` keys they lie in."""
-    with framework.working(packed):
+    with framework.device_context(packed):
         pairs = _pairs(framework, packed)
         if "starts" in options:
-            starts = integers(framework, packed, "starts", options["starts"])
+            starts = to_int64(framework, packed, "starts", options["starts"])
             return _padded(framework, pairs, starts, _longest_window(framework, starts, length, options))
         begins, ends = ragged_rows(framework, packed, options)
         rows, count = begins.shape[0], packed.shape[0]
@@ -52,7 +52,7 @@ def from_begins(framework: Framework, packed: Any, length: int, options: Mapping
         return _in_copies(framework, pairs, begins.clip(0, length), width)
 
 
-def words_of_slice(framework: Framework, packed: Any, start: int, length: int) -> Any:
+def slice_words(framework: Framework, packed: Any, start: int, length: int) -> Any:
     """The words for the `length` keys from `start` on in each row."""
     first, count = start // 32, (length + 31) // 32
     pairs = _pairs(framework, packed[..., first : first + count + 1])
@@ -64,7 +64,7 @@ def _longest_window(framework: Framework, starts: Any, length: int, options: Map
     longest = min(length, int(options.get("max_length", length)))
     if not framework.is_on_gpu(starts) and math.prod(starts.shape):
         name = "lengths" if "lengths" in options else "ends"
-        sizes = integers(framework, starts, name, options[name]).clip(0, length)
+        sizes = to_int64(framework, starts, name, options[name]).clip(0, length)
         # With `next_n` several rows share an end.
         if name == "ends" and sizes.shape == starts.shape:
             sizes = sizes - starts.clip(0, length)
@@ -89,8 +89,8 @@ def _words_at(framework: Framework, pairs: Any, bits: Any, first_pairs: Any = 0)
 def _padded(framework: Framework, pairs: Any, begins: Any, longest: int) -> Any:
     """Each row has the words of the `longest`."""
     *rows, count = pairs.shape
-    bits = begins.clip(0, 32 * count)[..., None] + (framework.counting(pairs, (longest + 31) // 32) << 5)
-    return _words_at(framework, pairs, bits, framework.counting(pairs, math.prod(rows)).reshape((*rows, 1)) * count)
+    bits = begins.clip(0, 32 * count)[..., None] + (framework.arange(pairs, (longest + 31) // 32) << 5)
+    return _words_at(framework, pairs, bits, framework.arange(pairs, math.prod(rows)).reshape((*rows, 1)) * count)
 
 
 def _first_words(framework: Framework, begins: Any, ends: Any, longest: int, dtype: str) -> tuple[Any, Any]:
@@ -109,7 +109,7 @@ def _consecutive(framework: Framework, pairs: Any, begins: Any, first_words: Any
     """The `total` words of such rows, and room for the `width` of the last."""
     module, words = framework.module, framework.allocate(pairs, (total + width,), "int32", 0)
     for first in range(0, total, _PIECE):
-        places = framework.counting(pairs, min(_PIECE, total - first)) + first
+        places = framework.arange(pairs, min(_PIECE, total - first)) + first
         numbers = framework.converted(places, framework.dtype_name(first_words.dtype))
         rows = (module.searchsorted(first_words, numbers, side="right") - 1).clip(0, None)
         bits = module.take(begins, rows).clip(0, None) + ((places - module.take(first_words, rows)) << 5)

@@ -6,7 +6,7 @@ from functools import partial
 from typing import Any
 
 from .. import topk
-from .._torch.timing import in_graph, rivals
+from .._torch.timing import compared_calls, graph_timer
 
 # Shapes as (rows, length, k), typical of expert routing, vocabularies, sparse attention and vector search.
 SHAPES = [
@@ -35,8 +35,8 @@ def time_with_torch(
     torch: Any, gpu: int | None, shape: tuple[int, int, int], seconds: float
 ) -> tuple[list[float], bool]:
     """Returns the times of `topk` and `torch.topk` in seconds, and whether their results agree."""
-    with rivals(torch, topk, gpu, shape) as (calls, is_right):
-        timers = [partial(_time_on_cpu, call) if gpu is None else in_graph(torch, call) for call in calls]
+    with compared_calls(torch, topk, gpu, shape) as (calls, is_right):
+        timers = [partial(_time_on_cpu, call) if gpu is None else graph_timer(torch, call) for call in calls]
         return min_times(timers, seconds), is_right
 
 

@@ -6,6 +6,6 @@ module that the caller has already imported.
 
 from .base import Framework
 from .cupy import CuPy
-from .lookup import FRAMEWORKS, framework_of, looked_up, way_of
+from .lookup import FRAMEWORKS, cached_framework, get_framework, path_and_framework
 
-__all__ = ["FRAMEWORKS", "CuPy", "Framework", "framework_of", "looked_up", "way_of"]
+__all__ = ["FRAMEWORKS", "CuPy", "Framework", "cached_framework", "get_framework", "path_and_framework"]

@@ -11,7 +11,7 @@ from .._helpers.versions import require
 
 # The dispatch path by which a call reaches the native module. `_torch/__init__.py` describes the four paths. NumPy and
 # CuPy always take the direct path.
-Way = Literal["direct", "gradient", "operator", "sharded"]
+DispatchPath = Literal["direct", "gradient", "operator", "sharded"]
 
 
 class Framework(ABC):
@@ -39,7 +39,7 @@ class Framework(ABC):
 
     def signed_ids(self, ids: Any) -> Any:
         """Converts uint32 ids to int64. The id 2^32 - 1, which marks an empty slot, becomes -1."""
-        with self.working(ids):
+        with self.device_context(ids):
             wide = self.converted(ids, "int64")
             return self.module.where(wide != 2**32 - 1, wide, -1)
 
@@ -52,7 +52,7 @@ class Framework(ABC):
         """Allocates a contiguous array on the device of `like`, and fills it with `value` unless that is None."""
 
     @abstractmethod
-    def counting(self, like: Any, count: int, step: int = 1, dtype: str = "int64") -> Any:
+    def arange(self, like: Any, count: int, step: int = 1, dtype: str = "int64") -> Any:
         """Returns the `count` integers 0, `step`, 2 * `step`, … on the device of `like`. `step` must be positive."""
 
     @abstractmethod
@@ -60,15 +60,15 @@ class Framework(ABC):
         """Returns a contiguous copy of `x`, converted to `dtype`."""
 
     @abstractmethod
-    def on_host(self, values: Any, dtype: str) -> Any:
+    def from_list(self, values: Any, dtype: str) -> Any:
         """Converts nested lists of numbers to an array in host memory."""
 
     @abstractmethod
-    def of_bytes(self, buffer: bytearray, dtype: str) -> Any:
+    def from_bytes(self, buffer: bytearray, dtype: str) -> Any:
         """Returns a one-dimensional host array that shares the memory of `buffer`, which must not be empty."""
 
     @abstractmethod
-    def moved(self, host_array: Any, like: Any) -> Any:
+    def to_device(self, host_array: Any, like: Any) -> Any:
         """Returns `host_array` on the device of `like`, which makes a copy if that device is a GPU."""
 
     @abstractmethod
@@ -83,7 +83,7 @@ class Framework(ABC):
         """
 
     @abstractmethod
-    def packed(self, bits: Any) -> Any:
+    def pack_bits(self, bits: Any) -> Any:
         """Packs the last dimension, of exactly 32 booleans, into an int32. The first boolean is the lowest bit."""
 
     @abstractmethod
@@ -104,10 +104,10 @@ class Framework(ABC):
     def padded(self, x: Any, length: int, value: float) -> Any:
         """Returns a copy of `x` whose rows are padded to `length` with `value`."""
         padding = self.allocate(x, (*x.shape[:-1], length - x.shape[-1]), self.dtype_name(x.dtype), value)
-        with self.working(x):
+        with self.device_context(x):
             return self.concatenated([x, padding], -1)
 
-    def piled(self, parts: Sequence[Any], length: int, value: float) -> Any:
+    def concatenate_padded(self, parts: Sequence[Any], length: int, value: float) -> Any:
         """Concatenates `parts` along the first dimension, and pads their rows to `length` with `value`."""
         first, count = parts[0], sum(part.shape[0] for part in parts)
         result = self.allocate(first, (count, *first.shape[1:-1], length), self.dtype_name(first.dtype), value)
@@ -124,7 +124,7 @@ class Framework(ABC):
         """
         return self.module.concatenate(parts, dim)
 
-    def working(self, like: Any) -> AbstractContextManager[None]:
+    def device_context(self, like: Any) -> AbstractContextManager[None]:
         """Returns the context that must be active while the framework's own functions run on the device of `like`."""
         return nullcontext()
 
@@ -137,7 +137,7 @@ class Framework(ABC):
 
     def moved_last(self, x: Any, dim: int) -> Any:
         """Returns a view of `x` in which `dim` is the last dimension."""
-        return self.moved_dim(self.plain(x), dim, -1)
+        return self.move_dim(self.plain(x), dim, -1)
 
     def first_row(self, x: Any) -> Any:
         """Returns a view of the first row of `x`. Rows run along the last dimension."""
@@ -146,10 +146,10 @@ class Framework(ABC):
     def flattened(self, name: str, x: Any) -> Any:
         """Checks that the argument `x` is readable, and flattens it. The result may be a copy."""
         scalars.expect_readable(name, x)
-        with self.working(x):
+        with self.device_context(x):
             return self.plain(x).reshape((-1,))
 
-    def moved_dim(self, x: Any, dim: int, destination: int) -> Any:
+    def move_dim(self, x: Any, dim: int, destination: int) -> Any:
         """Returns a view of `x` in which the dimension `dim` has moved to the position `destination`."""
         return self.module.moveaxis(x, dim, destination)
 
@@ -157,11 +157,11 @@ class Framework(ABC):
         """Returns a strided view of the newly allocated array `x`. The `strides` are in elements, not bytes."""
         return self.module.lib.stride_tricks.as_strided(x, shape, tuple(step * x.dtype.itemsize for step in strides))
 
-    def smaller(self, a: int, b: int) -> int:
+    def minimum(self, a: int, b: int) -> int:
         """Returns the minimum of two integers, which may be symbolic while torch traces a call."""
         return min(a, b)
 
-    def larger(self, a: int, b: int) -> int:
+    def maximum(self, a: int, b: int) -> int:
         """Returns the maximum of two integers, which may be symbolic while torch traces a call."""
         return max(a, b)
 
@@ -213,7 +213,7 @@ class Framework(ABC):
         cause = str(error).partition("\n")[0]
         return type(error)(f"{name} cannot be exported by DLPack: {cause}")
 
-    def way(self, x: Any, out: Any) -> Way:
+    def dispatch_path(self, x: Any, out: Any) -> DispatchPath:
         """Returns the dispatch path of a call that is not being compiled. `out` holds the caller's output arrays."""
         return "direct"
 

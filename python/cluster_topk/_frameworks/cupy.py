@@ -59,17 +59,17 @@ class CuPy(NumPy):
     def is_plain_on_gpu(self, x: Any) -> bool:
         return not self.module.cuda.runtime.is_hip
 
-    def packed(self, bits: Any) -> Any:
+    def pack_bits(self, bits: Any) -> Any:
         flat = bits.reshape((-1, 32))
         words_per_chunk = self.max_packbits_size // 32
         if flat.shape[0] <= words_per_chunk:
-            return super().packed(flat).reshape(bits.shape[:-1])
+            return super().pack_bits(flat).reshape(bits.shape[:-1])
         words = self.allocate(bits, flat.shape[:1], "int32", None)
         for start in range(0, flat.shape[0], words_per_chunk):
-            words[start : start + words_per_chunk] = super().packed(flat[start : start + words_per_chunk])
+            words[start : start + words_per_chunk] = super().pack_bits(flat[start : start + words_per_chunk])
         return words.reshape(bits.shape[:-1])
 
-    def working(self, like: Any) -> Any:
+    def device_context(self, like: Any) -> Any:
         return self._graph_allocations(like) if self.is_capturing(like) else like.device
 
     @contextmanager
@@ -89,9 +89,9 @@ class CuPy(NumPy):
             yield
 
     def allocate(self, like: Any, shape: tuple[int, ...], dtype: str, value: float | None) -> Any:
-        with self.working(like):
+        with self.device_context(like):
             return super().allocate(like, shape, dtype, value)
 
     def converted(self, x: Any, dtype: str) -> Any:
-        with self.working(x):
+        with self.device_context(x):
             return super().converted(x, dtype)

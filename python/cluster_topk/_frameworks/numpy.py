@@ -47,25 +47,25 @@ class NumPy(Framework):
     def allocate(self, like: Any, shape: tuple[int, ...], dtype: str, value: float | None) -> Any:
         return self.module.empty(shape, dtype) if value is None else self.module.full(shape, value, dtype)
 
-    def counting(self, like: Any, count: int, step: int = 1, dtype: str = "int64") -> Any:
-        with self.working(like):
+    def arange(self, like: Any, count: int, step: int = 1, dtype: str = "int64") -> Any:
+        with self.device_context(like):
             return self.module.arange(0, count * step, step, dtype=dtype)
 
     def converted(self, x: Any, dtype: str) -> Any:
         return self.plain(x).astype(dtype, order="C")
 
-    def on_host(self, values: Any, dtype: str) -> Any:
+    def from_list(self, values: Any, dtype: str) -> Any:
         return sys.modules["numpy"].array(values, dtype)
 
-    def of_bytes(self, buffer: bytearray, dtype: str) -> Any:
+    def from_bytes(self, buffer: bytearray, dtype: str) -> Any:
         return sys.modules["numpy"].frombuffer(buffer, dtype)
 
-    def moved(self, host_array: Any, like: Any) -> Any:
-        with self.working(like):
+    def to_device(self, host_array: Any, like: Any) -> Any:
+        with self.device_context(like):
             return self.module.asarray(host_array)
 
     def assign(self, target: Any, source: Any) -> None:
-        with self.working(target):
+        with self.device_context(target):
             self.module.copyto(self.plain(target), source)
 
     def put(self, target: Any, indices: Any, value: bool) -> Any:
@@ -76,7 +76,7 @@ class NumPy(Framework):
         target[(*row_indices, indices)] = self.allocate(target, (), "bool", value)
         return target
 
-    def packed(self, bits: Any) -> Any:
+    def pack_bits(self, bits: Any) -> Any:
         return self.module.packbits(bits.reshape(-1), bitorder="little").view("int32").reshape(bits.shape[:-1])
 
     def dtype_name(self, dtype: Any) -> str:

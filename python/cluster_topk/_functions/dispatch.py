@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .. import _native
 from .._arguments import scalars
-from .._frameworks import Framework, way_of
+from .._frameworks import Framework, path_and_framework
 from .._frameworks.sparse_calls import run_sparsify, run_topk_packed
 from .lazy import paths
 from .ranges import check_filters, check_selection, has_list
@@ -105,17 +105,17 @@ def run(job: Job, first: Any, arguments: Arguments, outputs: Any = None) -> Any:
     `outputs` holds the arrays that the caller has passed for the results. A floating-point array must come first,
     because only the first is checked for a gradient.
     """
-    way, framework = way_of(job.first_name, first, outputs)
+    path, framework = path_and_framework(job.first_name, first, outputs)
     if framework.is_on_gpu(first) and job.check_ranges is not None and has_list(arguments):
         job.check_ranges(framework, first, arguments)
-    if way == "direct":
+    if path == "direct":
         results = job.direct()(framework, first, arguments)
         if outputs is not None:
             framework.mark_written(outputs)
         return results
-    if way == "gradient":
+    if path == "gradient":
         return job.gradient()(first, arguments)
-    if way == "operator":
+    if path == "operator":
         return job.operator()(first, **scalars.parse_for_operator(job.parsers, arguments))
     if job.sharded is None:
         raise scalars.unsupported_dtensor(job.first_name)

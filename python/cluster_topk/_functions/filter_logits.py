@@ -4,8 +4,8 @@ from typing import Any
 
 from .._arguments import scalars
 from .._arguments.scalars import Among
-from .._frameworks import Framework, framework_of
-from .._torch.probes import holds
+from .._frameworks import Framework, get_framework
+from .._torch.probes import guard_or_false
 from .dispatch import FILTER_LOGITS, run
 
 
@@ -50,17 +50,17 @@ def filter_logits(
             costs extra passes over the logits.
         out: The array to write the result to. It may be `logits` itself.
     """
-    counts = scalars.top_k_arguments(scalars.plain_integer(k), ks, max_k)
+    counts = scalars.top_k_arguments(scalars.unwrap_integer(k), ks, max_k)
     filters = scalars.filter_arguments(temperature, min_p, top_p, top_p_among)
     arguments = {**counts, "mask": mask, "out": out, "keep_ties": keep_ties, **filters}
     min_tokens = scalars.checked_min_tokens(min_tokens_to_keep)
     # No filter removes the best token.
-    if holds(min_tokens <= 1):
+    if guard_or_false(min_tokens <= 1):
         return run(FILTER_LOGITS, logits, arguments, None if out is None else (out,))
 
     # The result is the union of what the filters keep and the best `min_tokens` tokens.
-    framework = framework_of("logits", logits)
-    min_tokens = framework.smaller(min_tokens, scalars.MOST_K)
+    framework = get_framework("logits", logits)
+    min_tokens = framework.minimum(min_tokens, scalars.MAX_K)
     arguments["out"] = None
     if keep_ties:
         arguments.update(_with_at_least(framework, logits, min_tokens, **counts))
@@ -69,7 +69,7 @@ def filter_logits(
     no_filters = scalars.filter_arguments(temperature=None, min_p=None, top_p=None, top_p_among="survivors")
     only_top_k = {**arguments, **no_filters, "k": min_tokens, "ks": None, "max_k": None, "keep_ties": False}
     best = run(FILTER_LOGITS, logits, only_top_k)
-    with framework.working(logits):
+    with framework.device_context(logits):
         union = framework.module.where(best < kept, kept, best)
     if out is None:
         return union
@@ -79,14 +79,14 @@ def filter_logits(
 
 def _with_at_least(framework: Framework, logits: Any, least: int, k: Any, ks: Any, max_k: Any) -> dict[str, Any]:
     """These three by name, with every count below `least` raised to it. Those that turn top-k off stay."""
-    if scalars.is_integer(k) and not holds(k <= 0):
+    if scalars.is_integer(k) and not guard_or_false(k <= 0):
         framework.assume(k > 0)
-        k = framework.larger(k, least)
+        k = framework.maximum(k, least)
     if isinstance(ks, (list, tuple)):
         ks = framework.listed(logits, "ks", ks, "int64")
     if issubclass(type(ks), framework.array) and "int" in framework.dtype_name(ks.dtype):
         framework.expect_readable("ks", ks)
-        with framework.working(ks):
+        with framework.device_context(ks):
             wide = framework.converted(ks, "int64")
             ks = framework.module.where((wide < 1) | (wide >= least), wide, least)
-    return {"k": k, "ks": ks, "max_k": None if max_k is None else framework.larger(max_k, least)}
+    return {"k": k, "ks": ks, "max_k": None if max_k is None else framework.maximum(max_k, least)}

@@ -35,7 +35,7 @@ def log_softmax_topk(logits: Any, k: int, *, temperature: Any = 1.0, mask: Any =
     if temperature is None:
         temperature = 1.0
     elif type(temperature) is not float and is_tensor(logits):
-        from .._torch.calls.refusals import expect_constant
+        from .._torch.calls.derivative_errors import expect_constant
 
         expect_constant("temperature", temperature, "the log-probabilities")
     arguments = {"k": k, "temperature": temperature, "mask": mask}

@@ -3,11 +3,11 @@
 from typing import Any
 
 from .. import _native
-from .._arguments.lists import Words, leaves_of, shape_of, wrong_leaf
+from .._arguments.lists import Words, flatten_list, nested_shape, wrong_leaf
 from .._arguments.masks import words
 from .._arguments.scalars import any_integer, converts_to, expect_readable, wrong_dtype
-from .._frameworks import framework_of
-from .._torch.probes import holds
+from .._frameworks import get_framework
+from .._torch.probes import guard_or_false
 
 _UNEVEN = "tokens is a list whose parts differ in shape: only the last dimension may"
 
@@ -30,7 +30,7 @@ def pack_mask(allowed: Any) -> Any:
     Returns:
         An int32 array of shape `(words,)` or `(*rows, words)`, with one word for every 32 keys.
     """
-    framework = framework_of("allowed", allowed)
+    framework = get_framework("allowed", allowed)
     allowed = framework.readable("allowed", allowed)
     if framework.dtype_name(allowed.dtype) != "bool":
         raise wrong_dtype("allowed", allowed, "bool")
@@ -62,7 +62,7 @@ def _listed_words(tokens: Any, shape: list[int], length: int, allowed: bool) -> 
 
 def _stacked_words(tokens: Any, like: Any, length: int, allowed: bool) -> Any:
     """One array of words for a list that holds arrays of tokens, such as `like`."""
-    framework = framework_of("tokens", like)
+    framework = get_framework("tokens", like)
     parts = [token_mask(part, length, allowed=allowed) for part in tokens]
     parts = [framework.listed(like, "tokens", part, "int32") if isinstance(part, list) else part for part in parts]
     for part in parts:
@@ -72,7 +72,7 @@ def _stacked_words(tokens: Any, like: Any, length: int, allowed: bool) -> Any:
             raise ValueError(f"tokens has parts on {like.device} and on {part.device}: they must be on one device")
         if part.shape != parts[0].shape:
             raise ValueError(_UNEVEN)
-    with framework.working(like):
+    with framework.device_context(like):
         return framework.concatenated([part[None] for part in parts], 0)
 
 
@@ -99,14 +99,14 @@ def token_mask(tokens: Any, length: int, *, allowed: bool) -> Any:
     """
     expect_readable("allowed", allowed)
     length = any_integer("length", length)
-    if holds(length < 0) or holds(length >= 2**31):
+    if guard_or_false(length < 0) or guard_or_false(length >= 2**31):
         raise ValueError(f"length is {length}: it must be from 0 to 2147483647")
     if isinstance(tokens, (list, tuple)):
-        arrays = [leaf for leaf in leaves_of(tokens) if shape_of(leaf)]
+        arrays = [leaf for leaf in flatten_list(tokens) if nested_shape(leaf)]
         if arrays:
             return _stacked_words(tokens, arrays[0], length, bool(allowed))
-        return _listed_words(tokens, shape_of(tokens), length, bool(allowed))
-    framework = framework_of("tokens", tokens)
+        return _listed_words(tokens, nested_shape(tokens), length, bool(allowed))
+    framework = get_framework("tokens", tokens)
     framework.expect_readable("tokens", tokens)
     if "int" not in framework.dtype_name(tokens.dtype):
         raise wrong_dtype("tokens", tokens, "an integer dtype")
@@ -116,7 +116,7 @@ def token_mask(tokens: Any, length: int, *, allowed: bool) -> Any:
         return _native.token_mask(framework, tokens, length, bool(allowed))
     framework.assume(length >= 0)
     # To drop the tokens outside the row would wait for the device. So they go to a spare place, which is cut off.
-    with framework.working(tokens):
+    with framework.device_context(tokens):
         places = framework.converted(tokens, "int64")
         places = framework.module.where((places < 0) | (places >= length), length, places)
         marks = framework.allocate(tokens, (*tokens.shape[:-1], length + 1), "bool", not allowed)

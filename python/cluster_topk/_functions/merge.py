@@ -3,13 +3,13 @@
 from collections.abc import Sequence
 from typing import Any, overload
 
-from .._arguments.scalars import any_integer, expect_one_k, expect_within_limit, is_integer, plain_integer
-from .._frameworks import framework_of
+from .._arguments.scalars import any_integer, expect_one_k, expect_within_limit, is_integer, unwrap_integer
+from .._frameworks import get_framework
 from .._helpers.signatures import NO_DEFAULT, _shown_with_defaults
 from .._jobs import Merged
 from .._options import REQUIRED, Nans
 from .._sparse import Packed
-from .._torch.probes import holds
+from .._torch.probes import guard_or_false
 from .dispatch import MERGE, run
 from .parts import is_list_of_arrays, joined
 
@@ -114,9 +114,9 @@ def merge(
     expect_one_k(k)
     expect_within_limit("k", k)
     if not isinstance(id_offsets, (list, tuple)) and getattr(id_offsets, "shape", None) == ():
-        id_offsets = plain_integer(id_offsets)
+        id_offsets = unwrap_integer(id_offsets)
     if is_integer(id_offsets):
-        if holds(id_offsets != 0):
+        if guard_or_false(id_offsets != 0):
             raise ValueError(f"id_offsets is {id_offsets}: it must have a number for each part, or be 0 for global ids")
         id_offsets = None
     arguments = {"k": k, "id_offsets": id_offsets, "largest": largest, "nans": nans, "by_magnitude": by_magnitude}
@@ -133,7 +133,7 @@ def _along_the_last(values: Any, ids: Any, arguments: dict[str, Any]) -> Merged:
 def _along(dim: Any, values: Any, ids: Any, arguments: dict[str, Any]) -> Merged:
     is_list = isinstance(values, (list, tuple))
     first = values[0] if is_list else values
-    framework = framework_of("values[0]" if is_list else "values", first)
+    framework = get_framework("values[0]" if is_list else "values", first)
     dim, dimensions = any_integer("dim", dim), max(len(first.shape) - (0 if is_list else 1), 1)
     if not -dimensions <= dim < dimensions:
         raise IndexError(f"dim is {dim}: it must be from {-dimensions} to {dimensions - 1}")
@@ -151,7 +151,7 @@ def _along(dim: Any, values: Any, ids: Any, arguments: dict[str, Any]) -> Merged
         ids = framework.listed(first, "ids", ids, "int64")
     values = [moved("a part of values", part) for part in values] if is_list else moved("values", values)
     ids = [moved("a part of ids", part) for part in ids] if is_list_of_arrays(ids) else moved("ids", ids)
-    views = [framework.moved_dim(result, -1, dim) for result in _along_the_last(values, ids, arguments)]
+    views = [framework.move_dim(result, -1, dim) for result in _along_the_last(values, ids, arguments)]
     return Merged(*[framework.converted(view, framework.dtype_name(view.dtype)) for view in views])
 
 

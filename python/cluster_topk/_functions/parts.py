@@ -6,7 +6,7 @@ from typing import Any
 
 from .. import _native
 from .._arguments.scalars import expect_length, expect_within_limit
-from .._frameworks import Framework, framework_of
+from .._frameworks import Framework, get_framework
 from .._torch.probes import is_compiling
 
 _EMPTY_IDS = {"int64": -1, "int32": -1, "uint32": 2**32 - 1}
@@ -16,13 +16,13 @@ def joined(values: Any, ids: Any, id_offsets: Any) -> tuple[Any, Any, Any]:
     """The three arguments, with one array in place of each list of parts."""
     if not isinstance(values, (list, tuple)):
         if is_list_of_arrays(ids):
-            framework = framework_of("values", values)
+            framework = get_framework("values", values)
             ids, lengths = _checked(framework, "ids", ids)
             _expect_limits(ids[0], lengths)
             ids = _stacked(framework, ids, lengths)
         return values, ids, id_offsets
 
-    framework = framework_of("values[0]", values[0])
+    framework = get_framework("values[0]", values[0])
     if isinstance(ids, (list, tuple)) and (stacks := _stacked_if_alike(framework, values, ids)):
         return *stacks, id_offsets
     values, lengths = _checked(framework, "values", values)
@@ -133,7 +133,7 @@ def _common_lengths(id_lengths: list[int], value_lengths: list[int]) -> list[int
 
 def _can_read(framework: Framework, x: Any) -> bool:
     """Whether the host can see the elements: not in a trace, in `vmap` or in a CUDA graph."""
-    return not is_compiling() and framework.way(x, None) == "direct" and not framework.is_capturing(x)
+    return not is_compiling() and framework.dispatch_path(x, None) == "direct" and not framework.is_capturing(x)
 
 
 def _expect_empty_surplus(
@@ -147,7 +147,7 @@ def _expect_empty_surplus(
         if math.prod(ids.shape) == 0:
             continue
         empty = _EMPTY_IDS.get(framework.dtype_name(ids.dtype), -1)
-        with framework.working(ids):
+        with framework.device_context(ids):
             surplus = framework.converted(ids[..., length:], "int64")
             if (surplus != empty).max():
                 counts = f"part {part} has {ids.shape[-1]} ids and {length} values"
@@ -163,13 +163,13 @@ def _cut(parts: Sequence[Any], present: list[int], lengths: list[int]) -> list[A
 
 def _piled(framework: Framework, piles: Sequence[Any], length: int) -> Any:
     """One array of piles of lists, each of the shape `(lists, *rows, length)`. Shorter lists end in empty places."""
-    return framework.piled(piles, length, _EMPTY_IDS.get(framework.dtype_name(piles[0].dtype), 0))
+    return framework.concatenate_padded(piles, length, _EMPTY_IDS.get(framework.dtype_name(piles[0].dtype), 0))
 
 
 def _stacked(framework: Framework, parts: Sequence[Any], lengths: list[int]) -> Any:
     """The parts as one array."""
     longest = max(lengths)
-    with framework.working(parts[0]):
+    with framework.device_context(parts[0]):
         if all(length == longest for length in lengths) and framework.can_stack(parts):
             return framework.module.stack(list(parts))
         return _piled(framework, [part[None] for part in parts], longest)
@@ -178,13 +178,13 @@ def _stacked(framework: Framework, parts: Sequence[Any], lengths: list[int]) -> 
 def _in_pieces(framework: Framework, parts: Sequence[Any], length: int) -> Any:
     """Each part cut into pieces of that length, the last of which may be shorter. The items keep their order."""
     piles = []
-    with framework.working(parts[0]):
+    with framework.device_context(parts[0]):
         for part in parts:
             full_pieces = part.shape[-1] // length
             in_full_pieces = full_pieces * length
             if full_pieces > 0:
                 pieces = part[..., :in_full_pieces].reshape((*part.shape[:-1], full_pieces, length))
-                piles.append(framework.moved_dim(pieces, -2, 0))
+                piles.append(framework.move_dim(pieces, -2, 0))
             if in_full_pieces < part.shape[-1]:
                 piles.append(part[None, ..., in_full_pieces:])
         return _piled(framework, piles, length)
@@ -202,6 +202,6 @@ def _repeated(framework: Framework, id_offsets: Any, counts: list[int]) -> Any:
     if is_list:
         return [offset for offset, count in zip(given, counts, strict=True) for _ in range(count)]
     given = framework.readable("id_offsets", given)
-    with framework.working(given):
+    with framework.device_context(given):
         each = [framework.module.broadcast_to(given[part : part + 1], (count,)) for part, count in enumerate(counts)]
         return framework.concatenated(each, 0)

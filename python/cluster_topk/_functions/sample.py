@@ -2,7 +2,7 @@
 
 from typing import Any, overload
 
-from .._arguments.scalars import FLOATS, Among, filter_arguments, flag, top_k_arguments
+from .._arguments.scalars import FLOAT_PARAMETERS, Among, filter_arguments, flag, top_k_arguments
 from .._jobs import Sampled, Scored
 from .._torch.probes import is_tensor
 from .dispatch import SAMPLE, run
@@ -131,9 +131,9 @@ def sample(
     if isinstance(arguments["log_probabilities"], bool):
         raise ValueError(f"log_probabilities is '{log_probabilities}': it must be 'survivors', 'vocabulary' or None")
     if is_tensor(logits) and (log_probabilities is not None or flag("survivors", survivors)):
-        from .._torch.calls.refusals import expect_constant
+        from .._torch.calls.derivative_errors import expect_constant
 
-        for name in FLOATS:
+        for name in FLOAT_PARAMETERS:
             expect_constant(name, arguments[name], "the probabilities")
     results = run(SAMPLE, logits, arguments)
     return Sampled(*results) if log_probabilities is None else Scored(*results)

@@ -2,10 +2,10 @@
 
 from typing import Any
 
-from .._arguments.masks import expect_words_of_rows
-from .._frameworks import framework_of
+from .._arguments.masks import expect_unambiguous_words
+from .._frameworks import get_framework
 from .._helpers.signatures import _shown_with_defaults
-from .._options import UNSAID, Nans, TieBreak
+from .._options import OMITTED, Nans, TieBreak
 from .dispatch import SPARSIFY, run
 
 
@@ -23,7 +23,7 @@ def sparsify(
     tie_break: TieBreak = "prefer_smaller_index",
     out: Any = None,
     mask: Any = None,
-    axis: int | None = UNSAID,
+    axis: int | None = OMITTED,
 ) -> Any:
     """Keeps the `k` elements of each row that `topk` would select, and sets all others to zero.
 
@@ -43,7 +43,7 @@ def sparsify(
         flags: Whether to return booleans instead, which are true for the elements that are kept.
         out: The array to write the result to. It may be `x` itself.
     """
-    if axis is not UNSAID and (axis is not None or dim == -1):
+    if axis is not OMITTED and (axis is not None or dim == -1):
         if dim != -1:
             raise TypeError("dim and axis are the same argument: give one of them")
         dim = axis
@@ -61,5 +61,5 @@ def sparsify(
         "preserve_format": True,
     }
     if mask is not None:
-        expect_words_of_rows(framework_of("x", x), x, dim, arguments)
+        expect_unambiguous_words(get_framework("x", x), x, dim, arguments)
     return run(SPARSIFY, x, arguments, None if out is None else (out,))

@@ -5,11 +5,11 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, TextIO, overload
 
 from .. import _native
-from .._arguments.masks import expect_words_of_rows, flattened
+from .._arguments.masks import expect_unambiguous_words, flattened
 from .._arguments.scalars import SELECTION_PARSERS, expect_length, parse
-from .._frameworks import Framework, looked_up, way_of
+from .._frameworks import Framework, cached_framework, path_and_framework
 from .._helpers.signatures import NO_DEFAULT, _shown_with_defaults
-from .._options import REQUIRED, UNSAID, Options
+from .._options import OMITTED, REQUIRED, Options
 from .._topk import Selected, TopK
 from .._torch.probes import is_tensor
 from .lazy import paths
@@ -30,13 +30,13 @@ def _resolve_aliases(x: Any, dim: int | None, input: Any, axis: int | None, opti
         raise TypeError("x and input are the same argument: give one of them")
     x = x if input is None else input
     has_dim = dim is not None and dim != -1
-    if axis is not UNSAID and axis is not None:
+    if axis is not OMITTED and axis is not None:
         if has_dim:
             raise TypeError("dim and axis are the same argument: give one of them")
         return x, axis
-    if dim is not None and (axis is UNSAID or has_dim):
+    if dim is not None and (axis is OMITTED or has_dim):
         return x, dim
-    _, framework = way_of("x", x)
+    _, framework = path_and_framework("x", x)
     if all(options.get(name) is None for name in ("offsets", "begins", "max_length")):
         expect_length(math.prod(x.shape))
     if options.get("mask") is not None and options.get("mask_rows") is None:
@@ -50,14 +50,14 @@ def _given(indices: Any, raw_indices: Any) -> Any:
 
 
 def _check_options(framework: Framework, x: Any, k: int, dim: int, options: Any, values: Any, indices: Any) -> None:
-    """What no way could do later. `values` and `indices` are True, False or the arrays for these results."""
+    """Makes the checks that all dispatch paths need. `values` and `indices` are True, False or output arrays."""
     if "mask" in options:
-        expect_words_of_rows(framework, x, dim, options)
+        expect_unambiguous_words(framework, x, dim, options)
     if framework.is_on_gpu(x) and has_list(options):
         index_dtype = getattr(indices, "dtype", options.get("index_dtype"))
         check_selection(framework, x, {**options, "k": k, "dim": dim, "index_dtype": index_dtype})
     if "fill_value" in options and values is not False and is_tensor(x) and is_tensor(options["fill_value"]):
-        from .._torch.calls.refusals import expect_constant
+        from .._torch.calls.derivative_errors import expect_constant
 
         expect_constant("fill_value", options["fill_value"], "the values")
 
@@ -104,7 +104,7 @@ def topk(
     *,
     out: tuple[Any, Any] | None = None,
     input: Any = None,
-    axis: int | None = UNSAID,
+    axis: int | None = OMITTED,
     **options: "Unpack[Options]",
 ) -> TopK:
     """Returns the `k` largest or smallest elements of each row and their indices, like `torch.topk`.
@@ -228,18 +228,18 @@ def topk(
             whose storage has been freed or shrunk.
         RuntimeError: The GPU or its driver cannot run the call, or the framework is too old.
     """
-    if input is not None or axis is not UNSAID or dim is None:
+    if input is not None or axis is not OMITTED or dim is None:
         x, dim = _resolve_aliases(x, dim, input, axis, options)
-    way, framework = way_of("x", x, out)
+    path, framework = path_and_framework("x", x, out)
     if options:
         _check_options(framework, x, k, dim, options, True, out[-1] if isinstance(out, tuple) and out else True)
-    if way == "direct":
+    if path == "direct":
         results = _native.topk(framework, (x, k, dim, largest, sorted, options), out)
         if out is not None:
             framework.mark_written(out)
-    elif way == "gradient":
+    elif path == "gradient":
         results = paths.gradient.topk(x, k, dim, largest, sorted, options)
-    elif way == "sharded":
+    elif path == "sharded":
         return TopK(*_run_sharded(topk, x, k, dim, largest, sorted, {"out": out}, options))
     else:
         return TopK(*paths.operators.topk(x, k, dim, largest, sorted, out, options))
@@ -261,7 +261,7 @@ def select(
     kth_values: Any = False,
     better_counts: Any = False,
     tie_counts: Any = False,
-    axis: int | None = UNSAID,
+    axis: int | None = OMITTED,
     **options: "Unpack[Options]",
 ) -> Selected:
     """Selects like `topk`, but lets you choose which outputs are computed and where they are written.
@@ -289,21 +289,21 @@ def select(
         better_counts: The number of keys that are better than the k-th.
         tie_counts: The number of keys that equal the k-th, including the k-th itself.
     """
-    if axis is not UNSAID or dim is None:
+    if axis is not OMITTED or dim is None:
         x, dim = _resolve_aliases(x, dim, None, axis, options)
     wanted = values, indices, raw_indices, item_counts, kth_values, better_counts, tie_counts
     are_values_given = type(values) is not bool
-    way, framework = way_of("x", x, wanted if are_values_given else None)
+    path, framework = path_and_framework("x", x, wanted if are_values_given else None)
     if options:
         _check_options(
             framework, x, k, dim, options, kth_values if values is False else values, _given(indices, raw_indices)
         )
-    if way == "direct":
+    if path == "direct":
         results = _native.select(framework, (x, k, dim, largest, sorted, options), wanted)
         framework.mark_written([array for array, given in zip(results, wanted, strict=True) if array is given])
-    elif way == "gradient":
+    elif path == "gradient":
         results = paths.gradient.select(x, k, dim, largest, sorted, wanted, options)
-    elif way == "sharded":
+    elif path == "sharded":
         outputs = dict(zip(_RESULTS, wanted, strict=True))
         return Selected(*_run_sharded(select, x, k, dim, largest, sorted, outputs, options))
     else:
@@ -362,7 +362,7 @@ def plan(
     out: tuple[Any, Any] | None = None,
     file: TextIO | None = None,
     input: Any = None,
-    axis: int | None = UNSAID,
+    axis: int | None = OMITTED,
     values: Any = None,
     indices: Any = None,
     raw_indices: Any = None,
@@ -394,7 +394,7 @@ def plan(
             raise TypeError("out is an argument of topk, and the keywords of results are those of select: give either")
         defaults = True, True, False, False, False, False, False
         wanted = tuple(default if given is None else given for given, default in zip(keywords, defaults, strict=True))
-    framework = looked_up("x", x)
+    framework = cached_framework("x", x)
     index_output = out[-1] if isinstance(out, tuple) and out else _given(indices, raw_indices)
     _check_options(framework, x, k, dim, options, False, index_output)
     text = _native.plan(framework, (x, k, dim, largest, sorted, options), out, wanted)

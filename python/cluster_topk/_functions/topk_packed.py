@@ -2,9 +2,9 @@
 
 from typing import Any
 
-from .._arguments.masks import expect_words_of_rows
-from .._arguments.scalars import MOST_K, flag, wrong_class
-from .._frameworks import framework_of
+from .._arguments.masks import expect_unambiguous_words
+from .._arguments.scalars import MAX_K, flag, wrong_type
+from .._frameworks import get_framework
 from .._options import Nans, Order, TieBreak
 from .._sparse import Packed
 from .dispatch import TOPK_PACKED, run
@@ -52,7 +52,7 @@ def topk_packed(
     if k is None and ks is None:
         raise TypeError("neither k nor ks is given: pass the number of items, or one for each row")
     arguments: dict[str, Any] = {
-        "k": MOST_K if k is None else k,
+        "k": MAX_K if k is None else k,
         "offsets": offsets,
         "ks": ks,
         "mask": mask,
@@ -66,12 +66,12 @@ def topk_packed(
         "global_indices": global_indices,
     }
     if mask is not None:
-        expect_words_of_rows(framework_of("x", x), x, -1, arguments)
+        expect_unambiguous_words(get_framework("x", x), x, -1, arguments)
     dtype = "int64" if index_dtype is None else _index_dtype(index_dtype, x, global_indices)
     found = Packed(*run(TOPK_PACKED, x, arguments))
     if dtype == "int64":
         return found
-    return Packed(found.values, framework_of("x", x).converted(found.indices, dtype), found.offsets)
+    return Packed(found.values, get_framework("x", x).converted(found.indices, dtype), found.offsets)
 
 
 def _order(order: str | None, is_sorted: bool) -> str:
@@ -83,11 +83,11 @@ def _order(order: str | None, is_sorted: bool) -> str:
 
 
 def _index_dtype(given: Any, x: Any, are_global: bool) -> str:
-    framework = framework_of("x", x)
+    framework = get_framework("x", x)
     try:
         name = framework.dtype_name(given)
     except TypeError:
-        raise wrong_class("index_dtype", given, "a dtype of the framework of the arrays") from None
+        raise wrong_type("index_dtype", given, "a dtype of the framework of the arrays") from None
     if name not in _INDEX_DTYPES:
         raise ValueError(f"index_dtype is '{name}': it must be one of {', '.join(_INDEX_DTYPES)}")
     if are_global and x.shape and x.shape[0] - 1 > _INDEX_DTYPES[name]:

@@ -12,13 +12,13 @@ from threading import RLock
 from weakref import WeakSet
 
 _locks: WeakSet[RLock] = WeakSet()
-# `lock_of` acquires the gate before it returns a lock, and a forking thread acquires the gate first. The fork therefore
-# waits only for threads that have already passed the gate.
+# `get_lock` acquires the gate before it returns a lock, and a forking thread acquires the gate first. The fork
+# therefore waits only for threads that have already passed the gate.
 _gate = RLock()
 _held_for_fork = ExitStack()
 
 
-def lock_of(owner: object) -> RLock:
+def get_lock(owner: object) -> RLock:
     """Returns the lock in the attribute `_lock` of `owner`, and creates the lock on first use.
 
     The lock is created lazily because a copy of the owner has no lock, and because `torch.compile` cannot trace a

@@ -1,4 +1,4 @@
-"""torch as a framework: what the native module and the way "direct" need of it."""
+"""torch as a framework: what the native module and the direct path need of it."""
 
 import sys
 from collections.abc import Sequence
@@ -13,7 +13,7 @@ from .. import _native
 from .._arguments.scalars import expect_readable, unsupported_dtensor
 from .._frameworks.base import Framework
 from .._helpers.versions import require
-from . import private, storage, ways
+from . import dispatch_paths, private, storage
 from .probes import is_symbol
 
 require(torch, "a call with tensors")
@@ -28,8 +28,8 @@ _saved_tensor_hooks = private.SAVED_TENSOR_HOOKS.or_else(None)
 
 
 def _expect_one_array(name: str, x: Any) -> None:
-    ways.expect_not_nested(name, x)
-    if ways.is_distributed(x):
+    dispatch_paths.expect_not_nested(name, x)
+    if dispatch_paths.is_distributed(x):
         raise unsupported_dtensor(name)
 
 
@@ -53,7 +53,7 @@ def _may_autocast() -> Any:
 
 
 class Torch(Framework):
-    way = staticmethod(ways.way)
+    dispatch_path = staticmethod(dispatch_paths.choose_path)
     mark_written = staticmethod(torch.autograd.graph.increment_version)
 
     def __init__(self) -> None:
@@ -82,19 +82,19 @@ class Torch(Framework):
     def allocate_like(self, x: Tensor, dtype: str) -> Tensor:
         return torch.empty_like(x, dtype=getattr(torch, dtype))
 
-    def counting(self, like: Tensor, count: int, step: int = 1, dtype: str = "int64") -> Tensor:
+    def arange(self, like: Tensor, count: int, step: int = 1, dtype: str = "int64") -> Tensor:
         return torch.arange(0, count * step, step, dtype=getattr(torch, dtype), device=like.device)
 
     def converted(self, x: Tensor, dtype: str) -> Tensor:
         return x.to(getattr(torch, dtype), memory_format=torch.contiguous_format, copy=True)
 
-    def on_host(self, numbers: Any, dtype: str) -> Tensor:
+    def from_list(self, numbers: Any, dtype: str) -> Tensor:
         return torch.tensor(numbers, dtype=getattr(torch, dtype), device="cpu")
 
-    def of_bytes(self, elements: bytearray, dtype: str) -> Tensor:
+    def from_bytes(self, elements: bytearray, dtype: str) -> Tensor:
         return torch.frombuffer(elements, dtype=getattr(torch, dtype))
 
-    def moved(self, host: Tensor, like: Tensor) -> Tensor:
+    def to_device(self, host: Tensor, like: Tensor) -> Tensor:
         # The driver has read memory that is not pinned when this returns.
         return host.to(like.device, non_blocking=True)
 
@@ -104,7 +104,7 @@ class Torch(Framework):
     def put(self, to: Tensor, places: Tensor, value: bool) -> Tensor:
         return to.scatter(-1, places, value)
 
-    def packed(self, bits: Tensor) -> Tensor:
+    def pack_bits(self, bits: Tensor) -> Tensor:
         shifts = torch.arange(32, dtype=torch.int32, device=bits.device)
         return (bits.int() << shifts).sum(-1, dtype=torch.int32)
 
@@ -123,17 +123,17 @@ class Torch(Framework):
         with torch.cuda.device(like.device):
             return bool(torch.cuda.is_current_stream_capturing())
 
-    def moved_dim(self, x: Tensor, dim: int, place: int) -> Tensor:
+    def move_dim(self, x: Tensor, dim: int, place: int) -> Tensor:
         # `vmap` has no rule for `moveaxis`.
         return x.movedim(dim, place)
 
     def strided(self, x: Tensor, shape: tuple[int, ...], strides: tuple[int, ...]) -> Tensor:
         return x.as_strided(shape, strides)
 
-    def smaller(self, one: int, other: int) -> Any:
+    def minimum(self, one: int, other: int) -> Any:
         return torch.sym_min(one, other) if is_symbol(one) or is_symbol(other) else min(one, other)
 
-    def larger(self, one: int, other: int) -> Any:
+    def maximum(self, one: int, other: int) -> Any:
         return torch.sym_max(one, other) if is_symbol(one) or is_symbol(other) else max(one, other)
 
     def assume(self, condition: Any) -> None:
@@ -143,10 +143,10 @@ class Torch(Framework):
         # Under autocast `stack` refuses floats of 16 bits unless they are of autocast's own dtype.
         return parts[0].dtype not in (torch.float16, torch.bfloat16) or not _may_autocast()
 
-    def piled(self, parts: Sequence[Any], length: int, value: float) -> Any:
-        if ways.is_observed():
+    def concatenate_padded(self, parts: Sequence[Any], length: int, value: float) -> Any:
+        if dispatch_paths.is_observed():
             return self.concatenated([self.padded(part, length, value) for part in parts], 0)
-        return super().piled(parts, length, value)
+        return super().concatenate_padded(parts, length, value)
 
     def concatenated(self, parts: Sequence[Any], dim: int) -> Tensor:
         if self.can_stack(parts):
@@ -175,7 +175,7 @@ class Torch(Framework):
     def refusal(self, name: str, x: Any, error: Exception) -> Exception:
         if storage.is_wrapped(x):
             return RuntimeError(f"{name} has no memory within vmap or torch.func: call without out, and use the result")
-        ways.expect_not_nested(name, x)
+        dispatch_paths.expect_not_nested(name, x)
         if x.is_quantized:
             return TypeError(f"{name} is quantized: pass its dequantize(), or its int_repr()")
         if x.layout != torch.strided:
@@ -185,13 +185,14 @@ class Torch(Framework):
         return super().refusal(name, x, error)
 
     def must_repeat(self, x: Tensor) -> bool:
-        # Within an operator `x` shows no gradient. There `calls/repeating.py` has seen to it.
-        return bool(torch.are_deterministic_algorithms_enabled() or ways.needs_gradient(x) or _may_be_checkpointed())
+        # Within an operator `x` shows no gradient. There `calls/determinism.py` has seen to it.
+        is_requested = torch.are_deterministic_algorithms_enabled()
+        return bool(is_requested or dispatch_paths.needs_gradient(x) or _may_be_checkpointed())
 
     def is_plain_on_cpu(self, x: Tensor) -> bool:
         if torch.compiler.is_compiling():
             return False
-        return x.is_cpu and x.layout == torch.strided and self.way(x, None) == "direct"
+        return x.is_cpu and x.layout == torch.strided and self.dispatch_path(x, None) == "direct"
 
     def are_plain_on_cpu(self, parts: Sequence[Any]) -> bool:
         if torch.compiler.is_compiling():
@@ -204,7 +205,7 @@ class Torch(Framework):
         # A build for ROCm also calls its tensors CUDA's.
         if torch.compiler.is_compiling() or torch.version.hip is not None:
             return False
-        return x.is_cuda and x.layout == torch.strided and self.way(x, None) == "direct"
+        return x.is_cuda and x.layout == torch.strided and self.dispatch_path(x, None) == "direct"
 
 
 TORCH = Torch()

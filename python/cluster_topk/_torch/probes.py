@@ -14,7 +14,7 @@ _COMPTIME_MODULE, _COMPTIME = private.AT_COMPILE_TIME.module, private.AT_COMPILE
 _private = cache(private.Private.get)
 
 
-def run_by_tracer(function: _Function) -> _Function:
+def assume_constant_result(function: _Function) -> _Function:
     """`torch.compiler.assume_constant_result`, without an import of torch. The function stays out of the graph."""
     vars(function)[private.CONSTANT_MARK.name] = True
     return function
@@ -65,11 +65,11 @@ def is_traced_numpy_number(value: Any) -> bool:
     if not isinstance(value, sys.modules["numpy"].ndarray) or value.ndim != 0:
         return False
     if _COMPTIME_MODULE in sys.modules:
-        getattr(sys.modules[_COMPTIME_MODULE], _COMPTIME)(_refuse_unreadable_number)
+        getattr(sys.modules[_COMPTIME_MODULE], _COMPTIME)(_reject_unreadable_number)
     return True
 
 
-def _refuse_unreadable_number(compiler: Any) -> None:
+def _reject_unreadable_number(compiler: Any) -> None:
     """Runs within the compiler, and looks at the `value` of its caller.
 
     Before NumPy 2.6 `torch.as_tensor` fails for a `uint64`, and with it the guard of compiled code that is given one,
@@ -86,7 +86,7 @@ def _refuse_unreadable_number(compiler: Any) -> None:
         )
 
 
-def is_open(number: Any) -> bool:
+def may_be_symbolic(number: Any) -> bool:
     """Whether a trace may leave its value open. `is_symbol` cannot tell in Dynamo, which shows a symbol as an int."""
     if not is_compiling():
         return is_symbol(number)
@@ -95,8 +95,8 @@ def is_open(number: Any) -> bool:
     return not (hasattr(shapes, "has_static_value") and shapes.has_static_value(number))
 
 
-def holds(condition: Any) -> bool:
-    """A comparison of integers. It counts as false if a trace cannot tell, because one of them depends on data."""
+def guard_or_false(condition: Any) -> bool:
+    """Evaluates a comparison of integers, or returns False if a trace cannot because one of them depends on data."""
     shapes: Any = sys.modules.get("torch.fx.experimental.symbolic_shapes")
     # Older versions of torch lack it, and cannot compile a comparison that depends on data.
     if shapes is not None and hasattr(shapes, "guard_or_false"):

@@ -24,7 +24,9 @@ def free_cache(torch: Any) -> None:
 
 
 @contextmanager
-def rivals(torch: Any, ours: Any, gpu: int | None, shape: tuple[int, int, int]) -> Iterator[tuple[list[Any], bool]]:
+def compared_calls(
+    torch: Any, ours: Any, gpu: int | None, shape: tuple[int, int, int]
+) -> Iterator[tuple[list[Any], bool]]:
     """Calls of `ours` and of `torch.topk` with the same random keys, and whether they agree."""
     rows, length, k = shape
     with torch.cuda.device(-1 if gpu is None else gpu):
@@ -36,7 +38,7 @@ def rivals(torch: Any, ours: Any, gpu: int | None, shape: tuple[int, int, int]) 
         yield calls, is_inside and values.equal(theirs.values) and x.gather(1, indices).equal(values)
 
 
-def in_graph(torch: Any, call: Callable[[], object]) -> Callable[[], float]:
+def graph_timer(torch: Any, call: Callable[[], object]) -> Callable[[], float]:
     """Times the call in a graph, and so without the host."""
     graph = torch.cuda.CUDAGraph()
     start = torch.cuda.Event(enable_timing=True)
@@ -55,12 +57,12 @@ def in_graph(torch: Any, call: Callable[[], object]) -> Callable[[], float]:
     return seconds
 
 
-def of_topk(torch: Any, x: Any, k: int, *, is_sorted: bool) -> float:
+def time_topk(torch: Any, x: Any, k: int, *, is_sorted: bool) -> float:
     """The seconds of `torch.topk` on a GPU."""
     with torch.cuda.device(x.device):
         call = partial(torch.topk, x, k, sorted=is_sorted)
         call()
-        timer = in_graph(torch, call)
+        timer = graph_timer(torch, call)
         # The first launch fills the caches, and the median of the others is what the tuner takes, too.
         timer()
         return median(timer() for _ in range(5))

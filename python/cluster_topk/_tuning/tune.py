@@ -20,7 +20,7 @@ from functools import cache
 from typing import Any
 
 from .. import _native
-from .._frameworks import looked_up
+from .._frameworks import cached_framework
 from .._functions.prepare import set_dependent_launches
 from .._functions.topk import select
 from .._helpers.console import import_or_none, print_line, show_progress
@@ -102,7 +102,7 @@ class _Call:
         if self.case.form is None:
             return {"known": {}}
         bound = min(self.case.length, keys.shape[1])
-        common: Options = {"index_dtype": looked_up("x", keys).module.int32, "max_length": bound}
+        common: Options = {"index_dtype": cached_framework("x", keys).module.int32, "max_length": bound}
         common |= ORDERS[self.order]
         if self.case.form in ("paged", "raw"):
             common |= {"page_table": self._page_table(keys), "page_size": PAGE_SIZE}
@@ -112,15 +112,15 @@ class _Call:
         }
 
     def _page_table(self, keys: Any) -> Any:
-        framework = looked_up("x", keys)
+        framework = cached_framework("x", keys)
         shape = self.case.rows, math.ceil(self.case.length / PAGE_SIZE)
-        return framework.converted(framework.counting(keys, math.prod(shape)), "int32").reshape(shape)
+        return framework.converted(framework.arange(keys, math.prod(shape)), "int32").reshape(shape)
 
     def _row_options(self, keys: Any, lengths: list[int], bound: int) -> Options:
         """Returns the options that give the rows these `lengths`, and random starts if the case's form has starts."""
 
         def on_gpu(name: str, values: list[int]) -> Any:
-            return looked_up("x", keys).listed(keys, name, values, "int32")
+            return cached_framework("x", keys).listed(keys, name, values, "int32")
 
         if self.case.form not in ("starts", "ends"):
             return {"lengths": on_gpu("lengths", lengths)}
@@ -149,7 +149,7 @@ class _Call:
         arguments = keys, self.case.k, -1, True, self.is_sorted, options
         outputs = *self.outputs.values(), False, False, False, False
         with self.launch_mode():
-            return _native.variants(looked_up("x", keys), arguments, outputs, kernel_to_load)
+            return _native.variants(cached_framework("x", keys), arguments, outputs, kernel_to_load)
 
 
 class _CaseTuner(Tuner):
@@ -235,7 +235,7 @@ def _tune(call: _Call, tuner: _CaseTuner) -> _Outcome:
     torch_micros = None
     if _cuda_torch() and call.is_small:
         rows = keys[:, : case.length]
-        torch_micros = 1e6 * timing.of_topk(_cuda_torch(), rows, min(case.k, rows.shape[1]), is_sorted=case.is_sorted)
+        torch_micros = 1e6 * timing.time_topk(_cuda_torch(), rows, min(case.k, rows.shape[1]), is_sorted=case.is_sorted)
     planned = tuner.total_report.planned()
     winner = tuner.total_report.winner()
     launch = f"{winner}, as planned" if winner == planned else winner or "-"

@@ -6,7 +6,7 @@ import torch
 from torch import Tensor
 
 from .. import _native, select
-from .._frameworks import way_of
+from .._frameworks import path_and_framework
 from .._tuning.indexer_orders import ORDERS
 from . import _tuning_table
 from ._comparison import ComparableKeys
@@ -63,7 +63,7 @@ def prepare_and_select(out: Any, scores: Any, options: Any, raw_indices: Any = F
     """Runs `select`. The first call of each kind loads the kernels for all shapes, so that no later request waits."""
     k = out.shape[1]
     is_sorted = "order" in options
-    dispatch_path, framework = way_of("scores", scores)
+    dispatch_path, framework = path_and_framework("scores", scores)
     if dispatch_path != "direct":
         select(scores, k, sorted=is_sorted, values=False, indices=out, raw_indices=raw_indices, **options)
         return

@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable, Hashable
 from typing import Any
 
-from .._frameworks import looked_up
+from .._frameworks import cached_framework
 from .._torch.probes import is_compiling
 
 # vLLM shows only the messages of loggers below `vllm`, so its adapter replaces this logger.
@@ -57,7 +57,7 @@ def prepare_once(description: tuple[Any, ...], like: Any, prepare: Callable[[], 
     key = description, like.device
     if key in _logged or str(like.device) == "cpu":
         return True
-    if looked_up("x", like).is_capturing(like):
+    if cached_framework("x", like).is_capturing(like):
         return False
     info(f"loading the kernels of {', '.join(map(str, description))} on {like.device}")
     start = time.perf_counter()

@@ -6,7 +6,7 @@ import torch
 from torch import Tensor
 
 from .. import _native, sample
-from .._frameworks import looked_up
+from .._frameworks import cached_framework
 from ._log import prepare_once, sizes_to_prepare
 
 # The values that the adapters pass to `sample` as `max_k`. A smaller value is faster, but each value needs its own
@@ -20,7 +20,7 @@ def prepare_sampler(like: Any) -> None:
     """Loads the sampling kernels for float32 logits of typical vocabulary sizes, on the device of `like`."""
 
     def prepare() -> None:
-        framework = looked_up("like", like)
+        framework = cached_framework("like", like)
         logits = framework.allocate(like, (1, 2**13), "float32", 0)
         lengths = [length for length in sizes_to_prepare(2**19) if length > 30_000]
         shapes = [(rows, length) for rows in sizes_to_prepare(2**13) for length in lengths]

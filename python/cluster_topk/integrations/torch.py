@@ -11,7 +11,7 @@ from contextlib import ExitStack
 from typing import Any, NamedTuple
 
 from .. import _native
-from .._helpers.locks import lock_of
+from .._helpers.locks import get_lock
 from .._helpers.versions import is_before
 from .._torch import private
 from . import _log, _tuning_table
@@ -79,7 +79,7 @@ def patch() -> Patch:
     # Import before taking the lock, because `import torch` may itself call `patch`.
     import torch
 
-    with lock_of(_state):
+    with get_lock(_state):
         if _state.undo is not None:
             return Patch(is_first=False)
         with ExitStack() as undo:
@@ -94,7 +94,7 @@ def patch() -> Patch:
 
 def unpatch() -> None:
     """Restores PyTorch's own kernel, no matter how the patch was installed. Captured CUDA graphs are not affected."""
-    with lock_of(_state):
+    with get_lock(_state):
         undo, _state.undo = _state.undo, None
         if undo is not None:
             undo.close()

@@ -70,10 +70,10 @@ def refused_since(x):
 
 def checked(x):
     """Such a call makes these checks first. They are called directly, so that the program runs on a CPU."""
-    from cluster_topk._frameworks import framework_of
+    from cluster_topk._frameworks import get_framework
     from cluster_topk._functions.ranges import check_filters, check_selection
 
-    framework = framework_of("x", x)
+    framework = get_framework("x", x)
     check_selection(framework, x, {"k": 1, "dim": -1, "lengths": [3], "index_offsets": 5, "ks": [1]})
     check_filters(framework, x, {"temperature": [0.5], "min_p": 0.0, "top_p": [1.0]})
     return {"topk": ct.topk(x, 1, lengths=[3], index_offsets=5).indices}

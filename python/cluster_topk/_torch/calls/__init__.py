@@ -1,1 +1,1 @@
-"""A call in torch's terms, as every way but the direct one needs it."""
+"""A call in torch's terms, as every dispatch path but the direct one needs it."""

@@ -6,11 +6,11 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from ..._arguments.lists import leaves_of, wrong_leaf
-from ..._arguments.scalars import has_bools, number, wrong_class
+from ..._arguments.lists import flatten_list, wrong_leaf
+from ..._arguments.scalars import has_bools, number, wrong_type
 from .. import private
 from ..framework import TORCH
-from ..probes import is_traced_numpy_number, run_by_tracer
+from ..probes import assume_constant_result, is_traced_numpy_number
 
 _check_value = private.CHECK_VALUE.get()
 # What a refusal of `k` adds, in the words of the native module.
@@ -18,12 +18,12 @@ ROW_LIMIT = ", the length of a row"
 TOPK_LIMIT = f"{ROW_LIMIT}. select takes a larger k, and pads its results"
 
 
-@run_by_tracer
+@assume_constant_result
 def _specializes_floats() -> bool:
     return bool(private.SPECIALIZES_FLOATS.get())
 
 
-def varies(value: Any) -> bool:
+def is_dynamic(value: Any) -> bool:
     """Whether `torch.compile` has a symbol for this float. Given to an operator, each value would be compiled anew."""
     if type(value) is not float or not torch.compiler.is_dynamo_compiling() or _specializes_floats():
         return False
@@ -33,10 +33,10 @@ def varies(value: Any) -> bool:
     return not is_static
 
 
-def computed(name: str, value: Any, like: Tensor, dtype: torch.dtype = torch.float32) -> Tensor:
+def float_tensor(name: str, value: Any, like: Tensor, dtype: torch.dtype = torch.float32) -> Tensor:
     """A tensor of numbers that may vary. Only arithmetic keeps their symbols."""
     if isinstance(value, (list, tuple)):
-        return torch.stack([computed(name, each, like, dtype) for each in value])
+        return torch.stack([float_tensor(name, each, like, dtype) for each in value])
     if is_traced_numpy_number(value) and not has_bools(value):
         return torch.as_tensor(value).to(like.device, dtype)
     return like.new_ones((), dtype=dtype) * number(name, value)
@@ -54,14 +54,14 @@ def _stacked(name: str, value: Any, like: Tensor, dtype: str) -> Tensor:
     return leaf.to(like.device, getattr(torch, dtype))
 
 
-def array(name: str, value: Any, like: Tensor, dtype: str = "int64", *, is_required: bool = False) -> Any:
+def to_operand(name: str, value: Any, like: Tensor, dtype: str = "int64", *, is_required: bool = False) -> Any:
     """A tensor for a tensor or a list, and None for None."""
     if isinstance(value, (list, tuple)):
         dtype = "bool" if name == "mask" else dtype
-        leaves = leaves_of(value)
+        leaves = flatten_list(value)
         has_numpy_numbers = any(is_traced_numpy_number(leaf) for leaf in leaves)
-        if dtype == "float32" and (has_numpy_numbers or any(varies(leaf) for leaf in leaves)):
-            return computed(name, value, like)
+        if dtype == "float32" and (has_numpy_numbers or any(is_dynamic(leaf) for leaf in leaves)):
+            return float_tensor(name, value, like)
         if has_numpy_numbers:
             return _stacked(name, value, like, dtype)
         return TORCH.listed(like, name, value, dtype)
@@ -77,14 +77,14 @@ def array(name: str, value: Any, like: Tensor, dtype: str = "int64", *, is_requi
 
 def expect_tensor(name: str, value: Any) -> None:
     if not isinstance(value, Tensor):
-        raise wrong_class(name, value, f"of {Tensor}")
+        raise wrong_type(name, value, f"of {Tensor}")
 
 
 def is_array(value: Any) -> bool:
     return isinstance(value, (Tensor, list, tuple))
 
 
-def from_front(x: Tensor, dim: int, batched: int = 0) -> int:
+def wrap_dim(x: Tensor, dim: int, batched: int = 0) -> int:
     """`dim` as a number that is not negative. The first `batched` dimensions of `x` do not count."""
     dims = max(x.dim() - batched, 1)
     if not -dims <= dim < dims:
@@ -94,7 +94,7 @@ def from_front(x: Tensor, dim: int, batched: int = 0) -> int:
 
 def length_along(x: Tensor, dim: int) -> Any:
     """The length of the rows along `dim`. A tensor without dimensions is one row of one element."""
-    dim = from_front(x, dim)
+    dim = wrap_dim(x, dim)
     return x.shape[dim] if x.dim() else 1
 
 
@@ -123,7 +123,7 @@ def with_placeholders(x: Tensor, results: Sequence[Tensor], wanted: Sequence[boo
     return tuple(next(remaining) if is_wanted else x.new_empty(0) for is_wanted in wanted)
 
 
-def written(results: list[Any], out: dict[str, Any]) -> list[Any]:
+def copy_out(results: list[Any], out: dict[str, Any]) -> list[Any]:
     """Copies results to the tensors that were given for them."""
     # `copy_` would convert, broadcast and move.
     for (name, to), result in zip(out.items(), results, strict=True):

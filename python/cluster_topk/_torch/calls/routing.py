@@ -8,12 +8,12 @@ import torch
 from torch import Tensor
 
 from ..._arguments.scalars import wrong_dtype
+from ..dispatch_paths import is_distributed
 from ..framework import TORCH
-from ..ways import is_distributed
-from .operands import expect_pair, written
+from .operands import copy_out, expect_pair
 
 
-def scaled_afterwards(routed: Callable[[float], Any], name: str, scale: Tensor, activation: str) -> Any:
+def route_then_scale(routed: Callable[[float], Any], name: str, scale: Tensor, activation: str) -> Any:
     """Experts and weights for a float32 `scale`. `routed` makes the call with a number as the argument of that `name`.
 
     The scale is the last factor of a weight, so this gives the bits of a call with its number.
@@ -27,7 +27,7 @@ def scaled_afterwards(routed: Callable[[float], Any], name: str, scale: Tensor, 
     return experts, (weights * scale).where(is_scaled, weights)
 
 
-def written_to(out: Any, experts: Tensor, weights: Tensor) -> Any:
+def write_routing(out: Any, experts: Tensor, weights: Tensor) -> Any:
     """The results, in `out` if there is one."""
     if out is None:
         return experts, weights
@@ -36,7 +36,7 @@ def written_to(out: Any, experts: Tensor, weights: Tensor) -> Any:
         experts = experts.view(torch.uint32)
     elif out[0].dtype == torch.int64:
         experts = experts.long()
-    return written([experts, weights], {"out[0]": out[0], "out[1]": out[1]})
+    return copy_out([experts, weights], {"out[0]": out[0], "out[1]": out[1]})
 
 
 def route_with_tensor_as_scale(run: Callable[..., Any], logits: Tensor, arguments: dict[str, Any]) -> Any:
@@ -47,7 +47,7 @@ def route_with_tensor_as_scale(run: Callable[..., Any], logits: Tensor, argument
     def routed(number: float) -> Any:
         return run(logits, {**arguments, name: number, "out": None})
 
-    return written_to(arguments["out"], *scaled_afterwards(routed, name, scale, str(arguments["activation"])))
+    return write_routing(arguments["out"], *route_then_scale(routed, name, scale, str(arguments["activation"])))
 
 
 def _checked_scale(name: str, scale: Tensor, logits: Any) -> Tensor:

@@ -6,8 +6,8 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from ..probes import holds
-from .operands import array, computed, is_array
+from ..probes import guard_or_false
+from .operands import float_tensor, is_array, to_operand
 
 # The number with which an option has no effect.
 _NEUTRAL = {"temperature": 1, "min_p": 0, "top_p": 1}
@@ -16,8 +16,8 @@ _NEUTRAL = {"temperature": 1, "min_p": 0, "top_p": 1}
 def temperatures(value: Any, like: Tensor) -> Tensor:
     """A temperature in any form as a tensor of float32, with the value that the engines read."""
     if not is_array(value):
-        return computed("temperature", value, like)
-    return array("temperature", value, like, "float32").to(like.device, torch.float32)
+        return float_tensor("temperature", value, like)
+    return to_operand("temperature", value, like, "float32").to(like.device, torch.float32)
 
 
 def options_in_use(call: Mapping[str, Any], vocabulary: int) -> list[str]:
@@ -34,9 +34,9 @@ def _is_off(call: Mapping[str, Any], name: str, vocabulary: int) -> bool:
     if value is None:
         return True
     if name == "k":
-        return holds(value <= 0) or holds(value >= vocabulary)
+        return guard_or_false(value <= 0) or guard_or_false(value >= vocabulary)
     if name == "top_p_among":
         return _is_off(call, "top_p", vocabulary)
     if name in _NEUTRAL:
-        return isinstance(value, float) and holds(value == _NEUTRAL[name])
+        return isinstance(value, float) and guard_or_false(value == _NEUTRAL[name])
     return isinstance(value, bool) and not value

@@ -7,22 +7,22 @@ import torch
 from torch import Tensor
 
 from ... import _native
-from ..._arguments.scalars import SELECTION_PARSERS, bits, flag, integer, number, parse_for_operator, wrong_class
+from ..._arguments.scalars import SELECTION_PARSERS, bits, flag, integer, number, parse_for_operator, wrong_type
 from ..framework import TORCH
+from .derivative_errors import expect_no_gradient
 from .operands import (
     ROW_LIMIT,
     TOPK_LIMIT,
-    array,
-    computed,
+    copy_out,
     expect_k,
-    from_front,
+    float_tensor,
     is_array,
+    is_dynamic,
     length_along,
-    varies,
+    to_operand,
     with_placeholders,
-    written,
+    wrap_dim,
 )
-from .refusals import expect_no_gradient
 
 # The options that are tensors. They follow the first five parameters of an operator, in this order.
 TOPK_ARRAYS = ("lengths", "ks", "mask", "page_table")
@@ -75,7 +75,7 @@ class Call(NamedTuple):
     as_topk: bool
 
 
-def call_of(
+def bind_arguments(
     x: Tensor, k: int, dim: int = -1, largest: bool = True, sorted: bool = True, *arrays: Any, **keywords: Any
 ) -> Call:
     wanted = tuple(keywords.pop(name, name in DEFAULT_RESULTS) for name in RESULTS)
@@ -85,7 +85,7 @@ def call_of(
     return Call(x, k, dim, largest, sorted, options, wanted, as_topk)
 
 
-def wanted_of(keywords: Mapping[str, Any]) -> tuple[bool, ...]:
+def wanted_results(keywords: Mapping[str, Any]) -> tuple[bool, ...]:
     return tuple(keywords.get(name, name in DEFAULT_RESULTS) for name in RESULTS)
 
 
@@ -94,7 +94,7 @@ def copy_as_results(x: Tensor) -> tuple[Tensor, Tensor]:
     return x.clone(memory_format=torch.contiguous_format), x.new_empty(0, dtype=torch.int64)
 
 
-# Compiled code runs these two in every call, so they do without `call_of`. The native module ignores a None.
+# Compiled code runs these two in every call, so they do without `bind_arguments`. The native module ignores a None.
 def run_topk(
     x: Tensor,
     k: int,
@@ -145,7 +145,7 @@ def run_wanted(
 
 
 def run_select(x: Tensor, *arguments: Any, **keywords: Any) -> Any:
-    return with_placeholders(x, run_wanted(x, *arguments, **keywords), wanted_of(keywords))
+    return with_placeholders(x, run_wanted(x, *arguments, **keywords), wanted_results(keywords))
 
 
 def ragged_begins(options: Mapping[str, Any]) -> Any:
@@ -170,7 +170,7 @@ def is_item(dim: int, found: dict[str, Tensor], options: dict[str, Any]) -> Tens
     return ranks < found["item_counts"].unsqueeze(along)
 
 
-def index_dtype_of(name: str, out: Tensor) -> torch.dtype:
+def output_index_dtype(name: str, out: Tensor) -> torch.dtype:
     if out.dtype not in (torch.int64, torch.int32, torch.uint32):
         raise TypeError(f"{name} has the dtype {out.dtype}: it must be int64, int32 or uint32")
     return out.dtype
@@ -179,11 +179,11 @@ def index_dtype_of(name: str, out: Tensor) -> torch.dtype:
 def _option(name: str, value: Any, x: Tensor) -> Any:
     """Converts the options that `SELECTION_PARSERS` does not cover, and returns all others unchanged."""
     if name in SELECT_ARRAYS and (name != "index_offsets" or is_array(value)):
-        return array(name, value, x)
+        return to_operand(name, value, x)
     if name == "fill_value":
         return number(name, value) if x.is_floating_point() else bits(name, value)
     if name == "index_dtype" and not isinstance(value, torch.dtype):
-        raise wrong_class(name, value, "a dtype of the framework of the arrays")
+        raise wrong_type(name, value, "a dtype of the framework of the arrays")
     return integer(name, value) if name in ("fill_index", "index_offsets") else value
 
 
@@ -198,10 +198,10 @@ def parse_call(
         if value is not None:
             given[name] = _option(name, value, x)
     given = parse_for_operator(SELECTION_PARSERS, given)
-    return given.pop("k"), from_front(x, given.pop("dim")), given.pop("largest"), given.pop("sorted"), given
+    return given.pop("k"), wrap_dim(x, given.pop("dim")), given.pop("largest"), given.pop("sorted"), given
 
 
-def select_by(
+def call_select(
     operator: Callable[..., Any],
     x: Tensor,
     k: int,
@@ -220,7 +220,7 @@ def select_by(
     wanted = {name: isinstance(to, Tensor) or flag(name, to) for name, to in out.items()}
     for name in ("indices", "raw_indices"):
         if isinstance(out[name], Tensor):
-            given.setdefault("index_dtype", index_dtype_of(name, out[name]))
+            given.setdefault("index_dtype", output_index_dtype(name, out[name]))
     if not is_array(given.get("index_offsets", [])):
         given[OFFSET] = given.pop("index_offsets")
     if wanted["kth_values"]:
@@ -229,16 +229,16 @@ def select_by(
     # A fill value that varies between compiled calls is applied afterwards, where the counts say that it belongs.
     varying_fill = None
     flags = wanted
-    if varies(given.get("fill_value")):
+    if is_dynamic(given.get("fill_value")):
         varying_fill = given.pop("fill_value")
         flags = {**wanted, "item_counts": True, "tie_counts": wanted["tie_counts"] or wanted["kth_values"]}
     results = operator(x, k, dim, largest, sorted, **given, **flags, as_topk=as_topk)
     found = dict(zip(RESULTS, results, strict=True))
     if varying_fill is not None:
-        fill = computed("fill_value", varying_fill, x, torch.float64).to(x.dtype)
+        fill = float_tensor("fill_value", varying_fill, x, torch.float64).to(x.dtype)
         if wanted["values"]:
             found["values"] = found["values"].where(is_item(dim, found, given), fill)
         if wanted["kth_values"]:
             found["kth_values"] = found["kth_values"].where(found["tie_counts"] > 0, fill)
 
-    return written([found[name] if wanted[name] else None for name in RESULTS], out)
+    return copy_out([found[name] if wanted[name] else None for name in RESULTS], out)

@@ -1,1 +1,1 @@
-"""The nodes in autograd's graph, which the ways "gradient" and "operator" share."""
+"""The nodes in autograd's graph, which the gradient and operator paths share."""

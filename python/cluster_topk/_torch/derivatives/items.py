@@ -2,8 +2,8 @@
 
 `gather` would keep `x` until the backward pass, and fail there if `x` has been written. `torch.topk` does neither.
 
-The two passes of `torch.utils.checkpoint` may take different ways, since the second runs in the modes of `backward`.
-Both must save the same tensors. So the ways "gradient" and "operator" share this node, and differ only in where its
+The two passes of `torch.utils.checkpoint` may take different paths, since the second runs in the modes of `backward`.
+Both must save the same tensors. So the gradient and operator paths share this node, and differ only in where its
 values come from.
 
 Below, `places` are int64 along `dim`, and negative for padding. Autograd keeps them, so no caller may get them.
@@ -16,9 +16,9 @@ import torch
 from torch import Tensor
 
 from .. import private
+from ..dispatch_paths import are_transforms_active, is_observed
 from ..probes import is_symbol
 from ..storage import is_wrapped
-from ..ways import are_transforms_active, is_observed
 
 _unsafe_view = private.UNSAFE_VIEW.get()
 _is_batched = private.IS_BATCHED_GRADIENT.get()
@@ -34,7 +34,7 @@ def can_write(gradient: Tensor) -> bool:
     return not (is_observed() or type(gradient) is not Tensor or is_wrapped(gradient) or _is_batched(gradient))
 
 
-def read_anew(x: Tensor, dim: int, places: Tensor, padding: Tensor | None = None) -> Tensor:
+def gather_items(x: Tensor, dim: int, places: Tensor, padding: Tensor | None = None) -> Tensor:
     """The items, read from `x` by torch's functions, so that a program traced from this has their derivatives, too.
 
     `padding` has the shape of `places`, and gives the values for those that are negative, if any may be.
@@ -42,7 +42,7 @@ def read_anew(x: Tensor, dim: int, places: Tensor, padding: Tensor | None = None
     # The transforms need torch's own functions. And the node must know whether rows are empty, which a trace may not.
     if are_transforms_active() or (is_symbol(x.shape[dim]) and _may_be_empty(x, dim)):
         return _read(x, dim, places, padding)
-    return _ReadAnew.apply(x, (dim, places, padding, padding is not None))
+    return _GatheredItems.apply(x, (dim, places, padding, padding is not None))
 
 
 class _Found(torch.autograd.Function):  # type: ignore[misc]
@@ -76,7 +76,7 @@ class _Found(torch.autograd.Function):  # type: ignore[misc]
 with_gradient = bare_apply(_Found)
 
 
-class _ReadAnew(_Found):
+class _GatheredItems(_Found):
     @staticmethod
     def forward(ctx: Any, x: Tensor, found: tuple[int, Tensor, Any, bool]) -> Tensor:
         dim, places, padding, may_be_padded = found

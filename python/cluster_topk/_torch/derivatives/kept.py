@@ -5,8 +5,8 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from ..calls.repeating import repeating_order
-from .items import read_anew
+from ..calls.determinism import deterministic_order
+from .items import gather_items
 
 
 def kept_elements(x: Tensor, is_kept: Tensor) -> Tensor:
@@ -23,9 +23,9 @@ def packed_with_gradient(
     plain: Any, x: Tensor, k: int, offsets: Tensor, *arrays: Any, global_indices: bool, **options: Any
 ) -> Any:
     """The differentiable form of the operator `topk_packed`. `plain` is that operator without any derivative."""
-    options["order"] = repeating_order(x, options["order"])
+    options["order"] = deterministic_order(x, options["order"])
     values, indices, item_offsets = plain(x, k, offsets, *arrays, global_indices=True, **options)
-    values = read_anew(x, 0, indices.clone(), values)
+    values = gather_items(x, 0, indices.clone(), values)
     if not global_indices and offsets.numel():
         begins = offsets.long().contiguous()
         rows = torch.searchsorted(begins, indices, right=True) - 1

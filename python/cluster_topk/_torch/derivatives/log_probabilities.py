@@ -15,8 +15,8 @@ import torch
 from torch import Tensor
 
 from ..calls.sampling import temperatures
-from ..probes import holds
-from .items import bare_apply, can_write, read_anew
+from ..probes import guard_or_false
+from .items import bare_apply, can_write, gather_items
 from .saved import savable
 
 # The log-probabilities, their indices and the log-sum-exps.
@@ -76,7 +76,7 @@ def _masked_tokens(mask: Tensor | None, length: int) -> Tensor | None:
 
 
 def _best_logits(logits: Tensor) -> Tensor:
-    if holds(logits.shape[-1] == 0):
+    if guard_or_false(logits.shape[-1] == 0):
         return logits.new_full((*logits.shape[:-1], 1), -torch.inf)
     return logits.detach().amax(-1, keepdim=True)
 
@@ -114,7 +114,7 @@ def logits_gradient(
         grad_exponents: The gradient of the exponents in those columns.
         grad_log_sum: The gradient of the exponents' log-sum-exp, in a last dimension of size 1.
     """
-    if holds(logits.shape[-1] == 0):
+    if guard_or_false(logits.shape[-1] == 0):
         return torch.zeros_like(logits, dtype=torch.float32)
     # For long rows a new array costs more than the arithmetic.
     in_place = not torch.is_grad_enabled() and can_write(grad_log_sum)
@@ -203,7 +203,7 @@ def by_formula(logits: Tensor, results: Results, temperature: Any, mask: Tensor 
     variations = (allowed - allowed.detach()).to(divisors.dtype) / divisors.masked_fill(is_diverged, torch.nan)
     variations = variations.where(is_smooth & allowed.isfinite(), 0)
     indices = results[1].clone()
-    item_variations = read_anew(variations, logits.dim() - 1, indices, variations.new_zeros(indices.shape))
+    item_variations = gather_items(variations, logits.dim() - 1, indices, variations.new_zeros(indices.shape))
     log_probabilities, _, log_sum_exps = with_variations(results, item_variations, variations, probabilities)
 
     # In forward mode, a diverged row gets its NaN from the square root of a constant 0, whose tangent is 0 / 0.

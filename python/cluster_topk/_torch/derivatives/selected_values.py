@@ -6,11 +6,11 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from ..calls.operands import from_front
-from ..calls.refusals import refusing_gradient
-from ..calls.repeating import repeating
-from ..calls.selection import OFFSET, RESULTS, call_of, is_item, items_dim, ragged_begins
-from .items import read_anew
+from ..calls.derivative_errors import with_failing_backward
+from ..calls.determinism import deterministic_options
+from ..calls.operands import wrap_dim
+from ..calls.selection import OFFSET, RESULTS, bind_arguments, is_item, items_dim, ragged_begins
+from .items import gather_items
 from .saved import savable
 
 # With only these options, a row that has `k` elements gives `k` items.
@@ -19,7 +19,7 @@ _WHOLE_ROW_OPTIONS = frozenset(("by_magnitude", "nans", "determinism", "tie_brea
 _SHIFTING_OPTIONS = frozenset(("starts", "offsets", "begins", "index_offsets", OFFSET, "page_table", "fill_index"))
 
 
-def indices_are_places(options: Mapping[str, Any]) -> bool:
+def indices_are_positions(options: Mapping[str, Any]) -> bool:
     """Whether the indices alone tell where the values lie in an `x` that has dimensions, and which are padding."""
     return _SHIFTING_OPTIONS.isdisjoint(options) and options.get("index_dtype") is not torch.uint32
 
@@ -42,16 +42,16 @@ def _values_by_counts(x: Tensor, dim: int, found: dict[str, Tensor], options: di
         places = places + savable(starts).long().unsqueeze(items_dim(dim, options))
     places = places.where(are_items, -1)
     if begins is None:
-        return read_anew(x, dim, places, values)
-    return read_anew(x, 0, places.flatten(), values.flatten()).view(places.shape)
+        return gather_items(x, dim, places, values)
+    return gather_items(x, 0, places.flatten(), values.flatten()).view(places.shape)
 
 
 def select_with_gradient(plain: Any, *arguments: Any, **keywords: Any) -> Any:
     """The differentiable form of the operator `select`. `plain` is that operator without any derivative."""
-    x, k, dim, largest, sorted, options, wanted, as_topk = call_of(*arguments, **keywords)
-    dim = from_front(x, dim)
-    sorted, options = repeating(x, k, sorted, options)
-    needs_counts = not x.dim() or not indices_are_places(options)
+    x, k, dim, largest, sorted, options, wanted, as_topk = bind_arguments(*arguments, **keywords)
+    dim = wrap_dim(x, dim)
+    sorted, options = deterministic_options(x, k, sorted, options)
+    needs_counts = not x.dim() or not indices_are_positions(options)
     flags = dict(zip(RESULTS, wanted, strict=True))
     if flags["values"]:
         flags["indices"] = True
@@ -63,7 +63,7 @@ def select_with_gradient(plain: Any, *arguments: Any, **keywords: Any) -> Any:
         found["values"] = _values_by_counts(x, dim, found, options)
     elif flags["values"]:
         places = found["indices"].to(torch.int64, copy=True)
-        found["values"] = read_anew(x, dim, places, found["values"] if may_be_padded(options, as_topk) else None)
+        found["values"] = gather_items(x, dim, places, found["values"] if may_be_padded(options, as_topk) else None)
     if flags["kth_values"]:
-        found["kth_values"] = refusing_gradient("x", x, found["kth_values"], "kth_values")
+        found["kth_values"] = with_failing_backward("x", x, found["kth_values"], "kth_values")
     return tuple(found[name] if is_wanted else x.new_empty(0) for name, is_wanted in zip(RESULTS, wanted, strict=True))

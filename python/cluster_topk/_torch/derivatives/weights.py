@@ -1,7 +1,7 @@
 """The derivatives of the weights of `route`.
 
 A formula of torch's functions gives them for every rule and of any order, but runs dozens of operators. So the usual
-rules get one node in autograd's graph, whose plain backward pass runs a few. The ways "gradient" and "operator" share
+rules get one node in autograd's graph, whose plain backward pass runs a few. The gradient and operator paths share
 it, for the reason that `items.py` gives.
 
 A NaN among the logits gets the score 0. So that a diverged run is noticed, its gradient is a NaN, except in padding.
@@ -18,8 +18,8 @@ from torch import Tensor
 from torch.nn.functional import logsigmoid, softplus
 
 from .. import private
-from ..calls.refusals import has_tangent
-from ..ways import are_transforms_active, is_observed
+from ..calls.derivative_errors import has_tangent
+from ..dispatch_paths import are_transforms_active, is_observed
 from .items import bare_apply, can_write
 
 _softmax_backward = private.SOFTMAX_BACKWARD.get()
@@ -46,7 +46,7 @@ def weights_with_gradient(
     return _apply_found(logits, (experts, weights, rule, may_be_padded), softmax)
 
 
-def computed_anew(
+def recompute_weights(
     logits: Tensor, experts: Tensor, weights: Tensor, rule: dict[str, Any], *, may_be_padded: bool
 ) -> Tensor:
     """The same by torch's functions, so that a program traced from this has their derivatives, too."""

@@ -1,4 +1,4 @@
-"""The way "operator": torch's operators, and the calls that go through them. Imported when a call first needs one."""
+"""The operator path: torch's operators, and the calls that go through them. Imported when a call first needs one."""
 
 from . import range_check  # noqa: F401  Exported programs may contain its operator.
 from .log_softmax import log_softmax_topk

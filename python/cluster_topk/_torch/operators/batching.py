@@ -69,7 +69,7 @@ def batch_first(size: int, in_dims: InDims, arguments: Sequence[Any]) -> list[An
     return batched
 
 
-def one_by_one(operator: Any, size: int, batched: Sequence[Any], options: dict[str, Any]) -> list[Any]:
+def loop_over_batch(operator: Any, size: int, batched: Sequence[Any], options: dict[str, Any]) -> list[Any]:
     """The results of a call for each item of the batch, for arguments without room for a further dimension."""
     if size == 0:
         raise ValueError("the batch of vmap is empty: these arguments take a call for each item, so it must have one")
@@ -90,7 +90,7 @@ def _stack(items: Sequence[Tensor]) -> Tensor:
 
 
 def stacked(results: list[Any]) -> Any:
-    """The results of `one_by_one` as those of one call for the batch."""
+    """The results of `loop_over_batch` as those of one call for the batch."""
     if isinstance(results[0], Tensor):
         return _stack(results)
     by_output = zip(*results, strict=True)
@@ -113,7 +113,7 @@ def for_each_row(numbers: Any, x: Tensor, dim: int) -> Any:
     return numbers.reshape(x.shape[0], *_ones_for_other_rows(x)).expand(_rows(x, dim))
 
 
-def lined_up(mask: Tensor, x: Tensor) -> Tensor:
+def align_with_batch(mask: Tensor, x: Tensor) -> Tensor:
     """Booleans with the dimensions of `x`. Those that they lack come behind the batch, and not before it."""
     while mask.dim() < x.dim():
         mask = mask.unsqueeze(1)
@@ -128,7 +128,7 @@ def mask_for_each_row(mask: Any, x: Tensor, dim: int) -> Any:
         # The call would take the batch for the words of one row.
         raise ValueError("mask has the shape [], and its integers are words of 32 keys: it must have a dimension")
     if mask.dim() != 2:
-        return lined_up(mask, x) if mask.dtype == torch.bool else mask
+        return align_with_batch(mask, x) if mask.dtype == torch.bool else mask
     if mask.dtype == torch.bool and mask.shape[1] == x.shape[dim]:
         expect_one_reading(x.shape[1:], dim - 1)
     mask = mask.reshape(x.shape[0], *_ones_for_other_rows(x), mask.shape[1])

@@ -10,7 +10,7 @@ import torch
 from torch import Tensor
 
 from .. import private
-from ..calls.selection import wanted_of
+from ..calls.selection import wanted_results
 from .gradients import below_autograd
 
 _mode_stack = private.MODE_STACK.get()
@@ -39,5 +39,5 @@ def saved_by_either_operator(plain_select: Any, *arguments: Any, **keywords: Any
     # A list, so that every mode is asked.
     if not any([_is_selective(mode) for mode in _mode_stack()]):
         return results
-    flagged = zip(results, wanted_of(keywords), strict=True)
+    flagged = zip(results, wanted_results(keywords), strict=True)
     return tuple(_copied_by_topk(result) if is_wanted else result for result, is_wanted in flagged)

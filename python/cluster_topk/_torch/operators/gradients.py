@@ -14,8 +14,8 @@ import torch
 from torch import Tensor
 
 from .. import private
-from ..calls.refusals import has_tangent
-from ..ways import needs_gradient
+from ..calls.derivative_errors import has_tangent
+from ..dispatch_paths import needs_gradient
 
 _BelowAutograd = private.BELOW_AUTOGRAD.get()
 

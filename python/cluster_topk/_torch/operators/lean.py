@@ -20,7 +20,7 @@ from torch.autograd import forward_ad
 from ..._helpers.versions import is_before
 from .. import private
 from ..calls.operands import with_placeholders
-from ..ways import FORWARD_LEVEL
+from ..dispatch_paths import FORWARD_LEVEL
 
 # From the keywords of a call, a flag for each of the operator's results.
 _Wanted = Callable[[Mapping[str, Any]], Sequence[bool]]

@@ -6,12 +6,12 @@ import torch
 from torch import Tensor
 
 from ... import _native
-from ..._arguments.scalars import MOST_K
-from ..calls.operands import array, expect_k, expect_rows
-from ..calls.refusals import has_tangent, refuse_derivative
+from ..._arguments.scalars import MAX_K
+from ..calls.derivative_errors import expect_no_derivative, has_tangent
+from ..calls.operands import expect_k, expect_rows, to_operand
 from ..derivatives.log_probabilities import Results, by_formula, log_probabilities_with_gradient
+from ..dispatch_paths import are_transforms_active
 from ..framework import TORCH
-from ..ways import are_transforms_active
 from .definition import define
 from .lean import register_lean
 from .sampling import arrays_and_numbers, batched_rows, with_arrays
@@ -31,7 +31,7 @@ def _log_softmax_topk(
 
 def _fake(logits: Tensor, k: int, *arrays: Any, **options: Any) -> Results:
     expect_rows(logits)
-    expect_k(k, MOST_K)
+    expect_k(k, MAX_K)
     rows = logits.shape[:-1]
     best, indices = (logits.new_empty((*rows, k), dtype=dtype) for dtype in (torch.float32, torch.int64))
     return best, indices, logits.new_empty(rows, dtype=torch.float32)
@@ -55,7 +55,7 @@ def _with_gradient(
 def _check_derivative(logits: Tensor, k: int, temperature_array: Any = None, *mask: Any, **options: Any) -> None:
     """A traced program calls the operator without the check of `log_softmax_topk`."""
     if temperature_array is not None:
-        refuse_derivative("temperature", temperature_array, "the log-probabilities")
+        expect_no_derivative("temperature", temperature_array, "the log-probabilities")
 
 
 define("log_softmax_topk", _log_softmax_topk, _fake, batched_rows, _with_gradient, check_others=_check_derivative)
@@ -65,4 +65,4 @@ _OPERATOR = torch.ops.cluster_topk.log_softmax_topk.default
 
 def log_softmax_topk(logits: Tensor, k: int, temperature: Any, mask: Any) -> Any:
     arrays, numbers = arrays_and_numbers(logits, {"temperature": temperature})
-    return _OPERATOR(logits, k, *arrays, array("mask", mask, logits), **numbers)
+    return _OPERATOR(logits, k, *arrays, to_operand("mask", mask, logits), **numbers)

@@ -6,11 +6,11 @@ import torch
 from torch import Tensor
 
 from ... import _native
-from ..._arguments.scalars import MOST_K
-from ..calls.operands import array, expect_k
-from ..calls.refusals import expect_no_gradient, refusing_gradient
+from ..._arguments.scalars import MAX_K
+from ..calls.derivative_errors import expect_no_gradient, with_failing_backward
+from ..calls.operands import expect_k, to_operand
 from ..framework import TORCH
-from .batching import InDims, batch_first, one_by_one, stacked
+from .batching import InDims, batch_first, loop_over_batch, stacked
 from .definition import define
 
 
@@ -31,14 +31,14 @@ def _merge(
 def _fake_merge(values: Tensor, ids: Tensor, k: int, *offsets: Any, **options: Any) -> tuple[Tensor, Tensor]:
     if values.dim() < 2:
         raise ValueError("values must have the shape (parts, *rows, length)")
-    expect_k(k, MOST_K)
+    expect_k(k, MAX_K)
     shape = (*values.shape[1:-1], k)
     return values.new_empty(shape), values.new_empty(shape, dtype=torch.int64)
 
 
 def _merge_with_gradient(plain: Any, values: Tensor, *arguments: Any, **options: Any) -> tuple[Tensor, Tensor]:
     best, ids = plain(values, *arguments, **options)
-    return refusing_gradient("values", values, best, "merged values"), ids
+    return with_failing_backward("values", values, best, "merged values"), ids
 
 
 def _batched_merge(operator: Any, info: Any, in_dims: InDims, *arguments: Any, **options: Any) -> Any:
@@ -48,7 +48,7 @@ def _batched_merge(operator: Any, info: Any, in_dims: InDims, *arguments: Any, *
     id_offsets = arguments[3:]
     are_offsets_batched = any(batch_dim is not None for batch_dim in in_dims[3:])
     if values.dim() < 3 or ids.dim() < 3 or are_offsets_batched:
-        return stacked(one_by_one(operator, info.batch_size, batched, options)), 0
+        return stacked(loop_over_batch(operator, info.batch_size, batched, options)), 0
     # The parts stay the first dimension, and the batch becomes one of the rows.
     return operator(values.movedim(0, 1), ids.movedim(0, 1), k, *id_offsets, **options), 0
 
@@ -57,9 +57,9 @@ define("merge", _merge, _fake_merge, _batched_merge, _merge_with_gradient)
 
 
 def merge(values: Tensor, ids: Any, k: int, id_offsets: Any, **options: Any) -> Any:
-    ids = array("ids", ids, values, is_required=True)
+    ids = to_operand("ids", ids, values, is_required=True)
     expect_no_gradient("values", values, "merged values")
-    return torch.ops.cluster_topk.merge.default(values, ids, k, array("id_offsets", id_offsets, values), **options)
+    return torch.ops.cluster_topk.merge.default(values, ids, k, to_operand("id_offsets", id_offsets, values), **options)
 
 
 def _accumulator_cannot_be_traced(accumulator: Any, x: Any, ids: Any, mask: Any) -> Any:

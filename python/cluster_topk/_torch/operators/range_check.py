@@ -12,17 +12,17 @@ import torch
 from torch import Tensor
 
 from ... import _native
-from ..._arguments.lists import Described
+from ..._arguments.lists import Descriptions
 from .. import private
-from ..calls.operands import computed
-from ..probes import is_open, run_by_tracer
+from ..calls.operands import float_tensor
+from ..probes import assume_constant_result, may_be_symbolic
 
 _assert = private.ASSERT.get()
 _IN_A_TENSOR = -1
 
 
-@run_by_tracer
-def _refusal(shape: list[int], index_dtype: str, described: Described) -> str | None:
+@assume_constant_result
+def _error_message(shape: list[int], index_dtype: str, described: Descriptions) -> str | None:
     """The compiler would wrap an exception."""
     try:
         _native.check_numbers(shape, index_dtype, described)
@@ -32,7 +32,7 @@ def _refusal(shape: list[int], index_dtype: str, described: Described) -> str | 
 
 
 def _are_open(sizes: list[int], numbers: Any) -> bool:
-    return isinstance(numbers, Tensor) or any(is_open(number) for number in [*sizes, *(numbers or [])])
+    return isinstance(numbers, Tensor) or any(may_be_symbolic(number) for number in [*sizes, *(numbers or [])])
 
 
 def _run(layout: str, index_dtype: str, integers: Sequence[int], floats: Sequence[Tensor]) -> Tensor:
@@ -41,7 +41,7 @@ def _run(layout: str, index_dtype: str, integers: Sequence[int], floats: Sequenc
     Integers are in `integers`, unless their count is `_IN_A_TENSOR`. Then they are among the `floats`.
     """
     rest, lists = iter(integers), iter(floats)
-    described: Described = {}
+    described: Descriptions = {}
     for name, dims, count in literal_eval(layout):
         shape = [next(rest) for _ in range(dims)]
         if count is None:
@@ -59,13 +59,13 @@ _operator = torch.library.custom_op("cluster_topk::check_numbers", _run, mutates
 _operator.register_fake(lambda *_: torch.empty((), dtype=torch.bool, device="cpu"))
 
 
-def check_in_trace(shape: list[int], index_dtype: str, described: Described) -> None:
+def check_in_trace(shape: list[int], index_dtype: str, described: Descriptions) -> None:
     """The arguments are those of the native `check_numbers`. Calls without indices have floats.
 
     The numbers of an argument may also be a tensor of one dimension on the CPU.
     """
     if not any(_are_open(sizes, each) for sizes, each in [(shape, None), *described.values()]):
-        refusal = _refusal(shape, index_dtype, described)
+        refusal = _error_message(shape, index_dtype, described)
         if refusal is not None:
             raise ValueError(refusal)
         return
@@ -83,6 +83,6 @@ def check_in_trace(shape: list[int], index_dtype: str, described: Described) -> 
         if is_known and index_dtype:
             integers += each or []
         elif is_known:
-            floats.append(computed(name, each, torch.empty((), device="cpu")))
+            floats.append(float_tensor(name, each, torch.empty((), device="cpu")))
     # A compiler would remove an operator whose result nothing uses. The Inductor of torch 2.5 does so all the same.
     _assert(torch.ops.cluster_topk.check_numbers.default(layout, index_dtype, integers, floats), "checked")

@@ -6,11 +6,11 @@ import torch
 from torch import Tensor
 
 from ... import _native
-from ..calls.operands import ROW_LIMIT, array, computed, expect_k, expect_rows, fake_items, varies
-from ..calls.routing import scaled_afterwards, written_to
-from ..derivatives.weights import computed_anew
+from ..calls.operands import ROW_LIMIT, expect_k, expect_rows, fake_items, float_tensor, is_dynamic, to_operand
+from ..calls.routing import route_then_scale, write_routing
+from ..derivatives.weights import recompute_weights
 from ..framework import TORCH
-from .batching import InDims, batch_first, one_by_one, stacked
+from .batching import InDims, batch_first, loop_over_batch, stacked
 from .definition import define
 from .lean import register_lean
 
@@ -52,7 +52,7 @@ def _route_with_gradient(plain: Any, logits: Tensor, *arguments: Any, **rule: An
     weights, experts = plain(logits, *arguments, **rule)
     # `k` and the bias come first.
     may_be_padded = any(each is not None for each in arguments[2:])
-    return computed_anew(logits, experts, weights, rule, may_be_padded=may_be_padded), experts
+    return recompute_weights(logits, experts, weights, rule, may_be_padded=may_be_padded), experts
 
 
 def _batched(operator: Any, info: Any, in_dims: InDims, *arguments: Any, **rule: Any) -> Any:
@@ -65,7 +65,7 @@ def _batched(operator: Any, info: Any, in_dims: InDims, *arguments: Any, **rule:
     is_bias_batched = any(batch_dim is not None for batch_dim in in_dims[2:3])
     has_unpadded_tokens = any(count is not None for count in arguments[3:4])
     if logits.dim() < 2 or is_bias_batched or has_unpadded_tokens:
-        return stacked(one_by_one(operator, info.batch_size, batched, rule)), 0
+        return stacked(loop_over_batch(operator, info.batch_size, batched, rule)), 0
     return operator(logits, k, *bias_and_count, *padding, **rule), 0
 
 
@@ -81,20 +81,20 @@ for _name, _run, _schema in (("route", _route, None), ("route_padded", _route_pa
 
 
 def route(logits: Tensor, k: int, bias: Any, unpadded_tokens: Any, padding: Any, out: Any, **rule: Any) -> Any:
-    arrays = [array("bias", bias, logits, "float32"), array("unpadded_tokens", unpadded_tokens, logits)]
+    arrays = [to_operand("bias", bias, logits, "float32"), to_operand("unpadded_tokens", unpadded_tokens, logits)]
     operator = torch.ops.cluster_topk.route.default
     if padding is not None:
         operator = torch.ops.cluster_topk.route_padded.default
-        arrays.append(array("padding", padding, logits, "bool"))
+        arrays.append(to_operand("padding", padding, logits, "bool"))
     scales = {name: rule[name] for name in ("weight_sum", "weight_factor") if rule[name] is not None}
 
     def routed(**overrides: float) -> Any:
         weights, experts = operator(logits, k, *arrays, **{**rule, **overrides})
         return experts, weights
 
-    if len(scales) != 1 or not varies(*scales.values()):
-        return written_to(out, *routed())
+    if len(scales) != 1 or not is_dynamic(*scales.values()):
+        return write_routing(out, *routed())
     # Each value of a scale that varies between calls would be compiled anew.
     ((name, scale),) = scales.items()
-    factor = computed(name, scale, logits)
-    return written_to(out, *scaled_afterwards(lambda one: routed(**{name: one}), name, factor, rule["activation"]))
+    factor = float_tensor(name, scale, logits)
+    return write_routing(out, *route_then_scale(lambda one: routed(**{name: one}), name, factor, rule["activation"]))

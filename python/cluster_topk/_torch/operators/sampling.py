@@ -7,17 +7,26 @@ import torch
 from torch import Tensor
 
 from ... import _native
-from ..._arguments.scalars import MOST_K, PARAMETERS
+from ..._arguments.scalars import MAX_K, ROW_PARAMETERS
 from .. import private
-from ..calls.operands import array, computed, expect_rows, expect_tensor, fake_items, is_array, varies, written
-from ..calls.refusals import expect_no_gradient, refuse_derivative, refusing_gradient
+from ..calls.derivative_errors import expect_no_derivative, expect_no_gradient, with_failing_backward
+from ..calls.operands import (
+    copy_out,
+    expect_rows,
+    expect_tensor,
+    fake_items,
+    float_tensor,
+    is_array,
+    is_dynamic,
+    to_operand,
+)
 from ..derivatives.kept import kept_logits
 from ..framework import TORCH
-from ..probes import holds, is_traced_numpy_number
-from .batching import InDims, batch_first, for_each_row, lined_up, mask_for_each_row, one_by_one, stacked
+from ..probes import guard_or_false, is_traced_numpy_number
+from .batching import InDims, align_with_batch, batch_first, for_each_row, loop_over_batch, mask_for_each_row, stacked
 from .definition import define
 from .lean import register_lean
-from .seeds import SEEDS, in_every_vmap, seeds_of_items, with_seeds_place
+from .seeds import SEEDS, batch_seeds, in_every_vmap, pad_to_seeds
 
 # With the largest value of each that compiled code passes as an array.
 _FLOATS = {"temperature": 3e38, "min_p": 1.0, "top_p": 1.0}
@@ -46,7 +55,7 @@ def _sample(
     max_k: int | None = None,
     id_offset: int = 0,
 ) -> List[Tensor]:  # noqa: UP006  Older versions of torch make no schema of a `list`.
-    return _native.sample(TORCH, logits, with_arrays({**locals()}, PARAMETERS))
+    return _native.sample(TORCH, logits, with_arrays({**locals()}, ROW_PARAMETERS))
 
 
 def _filter_logits(
@@ -80,7 +89,7 @@ def with_arrays(arguments: dict[str, Any], parameters: Iterable[str]) -> dict[st
 
 def _bounded_by_k(k: int, ks: Tensor) -> dict[str, Any]:
     """Programs that commit 9525bc86 has exported may have both. There `k` stands in for any of `ks` outside it."""
-    if not 1 <= k <= MOST_K:
+    if not 1 <= k <= MAX_K:
         return {"k": None}
     ks = ks.long()
     return {"k": None, "ks": ks.where((ks >= 1) & (ks <= k), k), "max_k": k}
@@ -99,7 +108,7 @@ def _fake_sample(logits: Tensor, k: int | None, *arrays: Any, survivors: bool = 
         results.append(logits.new_empty(rows, dtype=torch.float32))
     if survivors:
         k = options.get("max_k") if k is None else k
-        is_off = k is None or holds(k <= 0) or holds(k > MOST_K)
+        is_off = k is None or guard_or_false(k <= 0) or guard_or_false(k > MAX_K)
         if k is not None and not is_off:
             # A `k` that depends on data cannot tell the shape otherwise.
             TORCH.assume(k > 0)
@@ -114,7 +123,7 @@ def _fake_filter(logits: Tensor, k: int | None, *arrays: Any, **options: Any) ->
 
 def _sample_with_gradient(plain: Any, logits: Tensor, *arguments: Any, **options: Any) -> list[Tensor]:
     return [
-        refusing_gradient("logits", logits, result, "the probabilities") if result.is_floating_point() else result
+        with_failing_backward("logits", logits, result, "the probabilities") if result.is_floating_point() else result
         for result in plain(logits, *arguments, **options)
     ]
 
@@ -125,7 +134,7 @@ def _check_derivatives_of_sample(*arguments: Any, **options: Any) -> None:
         # The arrays of floats follow the positions. torch leaves out trailing arguments that have their default.
         for name, numbers in zip(_FLOATS, arguments[6:], strict=False):
             if numbers is not None:
-                refuse_derivative(name, numbers, "the probabilities")
+                expect_no_derivative(name, numbers, "the probabilities")
 
 
 def _filter_with_gradient(plain: Any, logits: Tensor, *arguments: Any, **options: Any) -> Tensor:
@@ -139,7 +148,7 @@ def _ids_for_each_row(ids: Tensor | None, logits: Tensor) -> Tensor | None:
         raise ValueError(f"ids has the shape []: it must be [{logits.shape[-1]}], or that of logits")
     if ids is None or ids.dim() != 2:
         return ids
-    return lined_up(ids, logits).expand(*logits.shape[:-1], -1)
+    return align_with_batch(ids, logits).expand(*logits.shape[:-1], -1)
 
 
 def _for_all_rows(operator: Any, batched: list[Any]) -> list[Any]:
@@ -158,18 +167,18 @@ def _for_all_rows(operator: Any, batched: list[Any]) -> list[Any]:
 def batched_rows(operator: Any, info: Any, in_dims: InDims, *arguments: Any, **options: Any) -> Any:
     batched = batch_first(info.batch_size, in_dims, arguments)
     if batched[0].dim() < 2:
-        return stacked(one_by_one(operator, info.batch_size, batched, options)), 0
+        return stacked(loop_over_batch(operator, info.batch_size, batched, options)), 0
     return operator(*_for_all_rows(operator, batched), **options), 0
 
 
 def _batched_sample(operator: Any, info: Any, in_dims: InDims, *arguments: Any, **options: Any) -> Any:
     """The items draw as in a loop. `in_every_vmap` has given those with different randomness their own seeds."""
-    batched = with_seeds_place(batch_first(info.batch_size, in_dims, arguments))
+    batched = pad_to_seeds(batch_first(info.batch_size, in_dims, arguments))
     logits = batched[0]
-    batched[SEEDS] = seeds = seeds_of_items(logits, batched[SEEDS], options.get("seed", 0))
+    batched[SEEDS] = seeds = batch_seeds(logits, batched[SEEDS], options.get("seed", 0))
     # The rows of an item that has one seed count from 0, and those of a call can do so only once.
     if logits.dim() < 2 or (seeds.dim() == 1 and logits.dim() > 2 and info.batch_size > 0):
-        return stacked(one_by_one(operator, info.batch_size, batched, options)), 0
+        return stacked(loop_over_batch(operator, info.batch_size, batched, options)), 0
     return operator(*_for_all_rows(operator, batched), **options), 0
 
 
@@ -191,7 +200,7 @@ def arrays_and_numbers(logits: Tensor, given: dict[str, Any]) -> tuple[list[Any]
     """Sorts the parameters of sampling: a list with the array or None of each, and the numbers of the others."""
     arrays = []
     numbers = {}
-    for name in PARAMETERS:
+    for name in ROW_PARAMETERS:
         if name not in given:
             continue
         value = given[name]
@@ -200,10 +209,10 @@ def arrays_and_numbers(logits: Tensor, given: dict[str, Any]) -> tuple[list[Any]
         if is_traced_numpy_number(value):
             arrays.append(torch.as_tensor(value))
         elif is_array(value):
-            arrays.append(array(name, value, logits, "float32" if name in _FLOATS else "int64"))
+            arrays.append(to_operand(name, value, logits, "float32" if name in _FLOATS else "int64"))
         # A number out of range stays a number, so that it is refused: a GPU does not check a tensor.
-        elif name in _FLOATS and varies(value) and 0 <= value <= _FLOATS[name]:
-            arrays.append(computed(name, value, logits))
+        elif name in _FLOATS and is_dynamic(value) and 0 <= value <= _FLOATS[name]:
+            arrays.append(float_tensor(name, value, logits))
         else:
             arrays.append(None)
             numbers[name] = value
@@ -211,20 +220,20 @@ def arrays_and_numbers(logits: Tensor, given: dict[str, Any]) -> tuple[list[Any]
 
 
 def sample(logits: Tensor, **call: Any) -> Any:
-    ks, mask = array("ks", call["ks"], logits), array("mask", call["mask"], logits)
+    ks, mask = to_operand("ks", call["ks"], logits), to_operand("mask", call["mask"], logits)
     arrays, numbers = arrays_and_numbers(logits, call)
     if call["survivors"] or call["log_probabilities"]:
         expect_no_gradient("logits", logits, "the probabilities")
     options = {name: call[name] for name in ("max_k", "survivors", "log_probabilities", "top_p_among", "id_offset")}
-    arrays.append(array("ids", call["ids"], logits))
+    arrays.append(to_operand("ids", call["ids"], logits))
     return torch.ops.cluster_topk.sample.default(logits, call["k"], ks, mask, *arrays, **options, **numbers)
 
 
 def filter_logits(logits: Tensor, k: int | None, ks: Any, mask: Any, out: Any, **call: Any) -> Any:
     arrays, numbers = arrays_and_numbers(logits, call)
-    mask, ks = array("mask", mask, logits), array("ks", ks, logits)
+    mask, ks = to_operand("mask", mask, logits), to_operand("ks", ks, logits)
     options = {name: call[name] for name in ("keep_ties", "top_p_among", "max_k")}
     kept = torch.ops.cluster_topk.filter_logits.default(logits, k, ks, *arrays, mask, **options, **numbers)
     if out is not None:
         expect_tensor("out", out)
-    return written([kept], {"out": out})[0]
+    return copy_out([kept], {"out": out})[0]

@@ -23,7 +23,7 @@ def in_every_vmap(operator: Any, *given: Any, **options: Any) -> Any:
 
     A batching rule would not do, since torch skips it if no argument is mapped.
     """
-    arguments = with_seeds_place(given)
+    arguments = pad_to_seeds(given)
     logits, seeds = arguments[0], arguments[SEEDS]
     vmap = private.TRANSFORMS.get()()[-1]
     is_mapped = seeds is not None and private.UNWRAP_BATCHED.get()(seeds, vmap.level())[1] is not None
@@ -33,7 +33,7 @@ def in_every_vmap(operator: Any, *given: Any, **options: Any) -> Any:
         return operator(*arguments, **options)
 
 
-def with_seeds_place(arguments: Any) -> list[Any]:
+def pad_to_seeds(arguments: Any) -> list[Any]:
     """torch leaves out trailing arguments that have their default."""
     return [*arguments, *[None] * (SEEDS + 1 - len(arguments))]
 
@@ -53,7 +53,7 @@ def _independent_seeds(logits: Tensor, seeds: Tensor | None, number: int) -> Ten
     return seeds ^ random
 
 
-def seeds_of_items(logits: Tensor, seeds: Tensor | None, number: int) -> Tensor:
+def batch_seeds(logits: Tensor, seeds: Tensor | None, number: int) -> Tensor:
     """For a rule, whose arguments have the batch as their first dimension. Without `seeds` all have that `number`."""
     seeds = _as_int64(logits, seeds, number, logits.shape[:1])
     takes_a_loop = seeds.dim() == 1 and logits.dim() > 2

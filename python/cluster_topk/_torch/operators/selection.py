@@ -10,11 +10,11 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from ..._arguments.scalars import MOST_K
+from ..._arguments.scalars import MAX_K
 from ..calls import selection as calls
-from ..calls.operands import ROW_LIMIT, TOPK_LIMIT, expect_k, expect_pair, from_front, length_along, varies, written
+from ..calls.operands import ROW_LIMIT, TOPK_LIMIT, copy_out, expect_k, expect_pair, is_dynamic, length_along, wrap_dim
 from ..derivatives.selected_values import select_with_gradient
-from .batching import InDims, batch_first, for_each_row, mask_for_each_row, one_by_one, stacked
+from .batching import InDims, batch_first, for_each_row, loop_over_batch, mask_for_each_row, stacked
 from .checkpoints import saved_by_either_operator
 from .definition import define
 from .gradients import below_autograd
@@ -46,13 +46,13 @@ _SELECT_SCHEMA = _schema(
 
 
 def _fake_select(*arguments: Any, **keywords: Any) -> Any:
-    x, k, dim, _, _, options, wanted, as_topk = calls.call_of(*arguments, **keywords)
-    dim = from_front(x, dim)
+    x, k, dim, _, _, options, wanted, as_topk = calls.bind_arguments(*arguments, **keywords)
+    dim = wrap_dim(x, dim)
     begins = calls.ragged_begins(options)
     if as_topk or not x.dim():
         expect_k(k, length_along(x, dim), TOPK_LIMIT if x.dim() else ROW_LIMIT)
     else:
-        expect_k(k, MOST_K)
+        expect_k(k, MAX_K)
     if begins is not None:
         row_shape = tuple(begins.shape)
         item_shape = (*row_shape, k)
@@ -87,11 +87,11 @@ def _batched(operator: Any, info: Any, in_dims: InDims, *arguments: Any, **keywo
     if keywords.get("only_copies"):
         return operator(*arguments, **keywords), (in_dims[0], None)
     batched = batch_first(info.batch_size, in_dims, arguments)
-    x, k, dim, largest, sorted, options, wanted, _ = calls.call_of(*batched, **keywords)
+    x, k, dim, largest, sorted, options, wanted, _ = calls.bind_arguments(*batched, **keywords)
     has_unbatchable_option = any(option in options for option in ("mask_rows", "page_rows", "offsets", "begins"))
     if x.dim() <= 1 or has_unbatchable_option:
-        return stacked(one_by_one(operator, info.batch_size, batched, keywords)), 0
-    dim = from_front(x, dim, batched=1) + 1
+        return stacked(loop_over_batch(operator, info.batch_size, batched, keywords)), 0
+    dim = wrap_dim(x, dim, batched=1) + 1
     if "index_offsets" in options:
         options["index_offsets"] = for_each_row(options["index_offsets"], x, dim)
     if "mask" in options:
@@ -114,31 +114,31 @@ def _topk_with_gradient(plain: Any, *arguments: Any, **keywords: Any) -> Any:
 
 define("select", calls.run_select, _fake_select, _batched, _select_with_gradient, schema=_SELECT_SCHEMA)
 define("topk", calls.run_topk, _fake_topk, _batched, _topk_with_gradient, schema=_TOPK_SCHEMA)
-register_lean("select", calls.run_wanted, calls.wanted_of)
+register_lean("select", calls.run_wanted, calls.wanted_results)
 register_lean("topk", calls.run_topk)
 
 
 def select(x: Tensor, k: int, dim: int, largest: bool, sorted: bool, outputs: Any, options: Any) -> list[Any]:
     parsed = calls.parse_call(x, k, dim, largest, sorted, options)
-    return calls.select_by(torch.ops.cluster_topk.select.default, x, *parsed, outputs)
+    return calls.call_select(torch.ops.cluster_topk.select.default, x, *parsed, outputs)
 
 
 def _needs_select(options: dict[str, Any]) -> bool:
     """Whether the operator `topk` lacks an option."""
     has_other_option = any(name not in calls.TOPK_ARRAYS and name not in calls.TOPK_KEYWORDS for name in options)
-    return has_other_option or varies(options.get("fill_value"))
+    return has_other_option or is_dynamic(options.get("fill_value"))
 
 
 def topk(x: Tensor, k: int, dim: int, largest: bool, sorted: bool, out: Any, options: Mapping[str, Any]) -> list[Any]:
     k, dim, largest, sorted, given = calls.parse_call(x, k, dim, largest, sorted, options)
     if out is not None:
         expect_pair(out, "values and indices")
-        given.setdefault("index_dtype", calls.index_dtype_of("out[1]", out[1]))
+        given.setdefault("index_dtype", calls.output_index_dtype("out[1]", out[1]))
     if _needs_select(given):
         operator, as_topk = torch.ops.cluster_topk.select.default, calls.ragged_begins(given) is None
-        results = calls.select_by(operator, x, k, dim, largest, sorted, given, calls.WANTED_BY_TOPK, as_topk)[:2]
+        results = calls.call_select(operator, x, k, dim, largest, sorted, given, calls.WANTED_BY_TOPK, as_topk)[:2]
     else:
         results = list(torch.ops.cluster_topk.topk.default(x, k, dim, largest, sorted, **given))
     if out is not None:
-        results = written(results, {"out[0]": out[0], "out[1]": out[1]})
+        results = copy_out(results, {"out[0]": out[0], "out[1]": out[1]})
     return results

@@ -7,10 +7,10 @@ from torch import Tensor
 
 from ..._arguments.masks import broadcasts
 from ..._frameworks.sparse_calls import run_sparsify, run_topk_packed
-from ..calls.operands import ROW_LIMIT, array, expect_k, expect_tensor, from_front, length_along, written
+from ..calls.operands import ROW_LIMIT, copy_out, expect_k, expect_tensor, length_along, to_operand, wrap_dim
 from ..derivatives.kept import kept_elements, packed_with_gradient
 from ..framework import TORCH
-from .batching import InDims, batch_first, lined_up, mask_for_each_row, one_by_one, stacked
+from .batching import InDims, align_with_batch, batch_first, loop_over_batch, mask_for_each_row, stacked
 from .definition import define
 from .lean import register_lean
 
@@ -60,12 +60,12 @@ def _batched_sparsify(
 ) -> Any:
     x, k, ks, *masks = batch_first(info.batch_size, in_dims, arguments)
     mask = masks[0] if masks else None
-    along = None if dim is None else from_front(x, dim, batched=1) + 1
+    along = None if dim is None else wrap_dim(x, dim, batched=1) + 1
     if along is not None and x.dim() > 1:
         return operator(x, k, ks, mask_for_each_row(mask, x, along), dim=along, **options), 0
     # Each item of the batch is one row.
     if mask is not None and mask.dtype == torch.bool and broadcasts(mask.shape[1:], x.shape[1:]):
-        mask = lined_up(mask, x).expand(x.shape)
+        mask = align_with_batch(mask, x).expand(x.shape)
     if mask is not None and mask.shape == x.shape:
         mask = mask.unsqueeze(1).flatten(1)
     rows = x.unsqueeze(1).flatten(1)
@@ -73,7 +73,7 @@ def _batched_sparsify(
 
 
 def _batched_packed(operator: Any, info: Any, in_dims: InDims, *arguments: Any, **options: Any) -> Any:
-    results = one_by_one(operator, info.batch_size, batch_first(info.batch_size, in_dims, arguments), options)
+    results = loop_over_batch(operator, info.batch_size, batch_first(info.batch_size, in_dims, arguments), options)
     if any(values.shape != results[0][0].shape for values, _, _ in results):
         raise ValueError("within vmap the packed results differ in their numbers of items: pass a size")
     return stacked(results), 0
@@ -87,11 +87,11 @@ define("topk_packed", _topk_packed, _fake_packed, _batched_packed, packed_with_g
 def sparsify(x: Tensor, k: int, ks: Any, mask: Any, out: Any, **options: Any) -> Any:
     if out is not None:
         expect_tensor("out", out)
-    operands = x, k, array("ks", ks, x), array("mask", mask, x)
-    return written([torch.ops.cluster_topk.sparsify.default(*operands, **options)], {"out": out})[0]
+    operands = x, k, to_operand("ks", ks, x), to_operand("mask", mask, x)
+    return copy_out([torch.ops.cluster_topk.sparsify.default(*operands, **options)], {"out": out})[0]
 
 
 def topk_packed(x: Tensor, k: int, offsets: Any, ks: Any, mask: Any, **options: Any) -> Any:
-    offsets = array("offsets", offsets, x, is_required=True)
-    operands = x, k, offsets, array("ks", ks, x), array("mask", mask, x)
+    offsets = to_operand("offsets", offsets, x, is_required=True)
+    operands = x, k, offsets, to_operand("ks", ks, x), to_operand("mask", mask, x)
     return torch.ops.cluster_topk.topk_packed.default(*operands, **options)

@@ -1,6 +1,6 @@
-"""The way "sharded": each rank makes the call for its own rows of a `DTensor`, or for their candidates.
+"""The sharded path: each rank makes the call for its own rows of a `DTensor`, or for their candidates.
 
-That call takes the way that a plain tensor would, and torch's conversions carry the gradients. A sharding rule for the
+That call takes the path that a plain tensor would, and torch's conversions carry the gradients. A sharding rule for the
 operators would not do: the derivatives mix their results with plain tensors, such as those of `arange`.
 
 Three rules keep the ranks in step:

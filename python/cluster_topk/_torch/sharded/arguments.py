@@ -6,9 +6,9 @@ from typing import Any, NamedTuple
 from torch import Tensor
 from torch.distributed.tensor import DTensor
 
-from ..._arguments.rows import integers, sizes_of_grouped_rows
-from ..._arguments.scalars import FLOATS, PARAMETERS, wrong_dtype
-from ..calls.operands import array, is_array
+from ..._arguments.rows import expand_group_sizes, to_int64
+from ..._arguments.scalars import FLOAT_PARAMETERS, ROW_PARAMETERS, wrong_dtype
+from ..calls.operands import is_array, to_operand
 from ..calls.selection import SELECT_ARRAYS
 from ..framework import TORCH
 from .agreement import gathered
@@ -33,14 +33,14 @@ class LocalCalls(NamedTuple):
     check_filters: Check
 
 
-def rows_of(x: Any, dim: int) -> Rows:
+def make_rows(x: Any, dim: int) -> Rows:
     is_in_mesh = x.device_mesh.get_coordinate() is not None
     return Rows(x, dim) if is_in_mesh else AbsentRows(x, dim)
 
 
-def tensor_of(rows: Rows, name: str, value: Any, dtype: str = "int64") -> Any:
-    """Converts an argument as `array` does, but also accepts a `DTensor`."""
-    return value if isinstance(value, DTensor) else array(name, value, rows.keys, dtype)
+def to_tensor(rows: Rows, name: str, value: Any, dtype: str = "int64") -> Any:
+    """Converts an argument as `to_operand` does, but also accepts a `DTensor`."""
+    return value if isinstance(value, DTensor) else to_operand(name, value, rows.keys, dtype)
 
 
 def own_options(rows: Rows, options: dict[str, Any]) -> dict[str, Any]:
@@ -64,11 +64,11 @@ def _without_divided_groups(rows: Rows, options: dict[str, Any], next_n: int) ->
         raise rows.shape_error(f"next_n is {next_n}: it must divide the last dimension of the rows, {rows.shape[-1]}")
     if is_sharded(options[name]):
         return options, next_n
-    sizes = rows.whole(tensor_of(rows, name, options[name]))
+    sizes = rows.whole(to_tensor(rows, name, options[name]))
     rows.expect_shape(name, sizes, group_size=next_n)
     if "int" not in TORCH.dtype_name(sizes.dtype):
         raise wrong_dtype(name, sizes, "an integer dtype")
-    sizes = sizes_of_grouped_rows(TORCH, integers(TORCH, sizes, name, sizes), next_n, rows.shape)
+    sizes = expand_group_sizes(TORCH, to_int64(TORCH, sizes, name, sizes), next_n, rows.shape)
     return {**options, name: sizes, "next_n": None}, 1
 
 
@@ -81,7 +81,7 @@ def _own_option(rows: Rows, name: str, options: dict[str, Any], group_size: int 
     is_cut = rows.are_divided or (name == "mask" and isinstance(rows, SplitRows))
     if is_table or not is_cut:
         return rows.whole(value)
-    given = tensor_of(rows, name, value)
+    given = to_tensor(rows, name, value)
     if name == "mask":
         return rows.own_mask(given, options.get("max_length"))
     if name == "index_offsets" and given.dim() == 0:
@@ -96,17 +96,17 @@ def own_parameters(rows: Rows, arguments: dict[str, Any]) -> dict[str, Any]:
 
 def _own_parameter(rows: Rows, name: str, arguments: dict[str, Any]) -> Any:
     value = arguments[name]
-    if name not in (*PARAMETERS, "ids") or not is_array(value):
+    if name not in (*ROW_PARAMETERS, "ids") or not is_array(value):
         return _own_option(rows, name, arguments)
     if not rows.are_divided:
         return rows.whole(value)
-    given = tensor_of(rows, name, value, "float32" if name in FLOATS else "int64")
+    given = to_tensor(rows, name, value, "float32" if name in FLOAT_PARAMETERS else "int64")
     entry_shape = [rows.x.shape[-1]] if name == "ids" else []
     is_shared = given.dim() <= len(entry_shape)
     return rows.whole(given) if is_shared else rows.own(name, given, entry_shape)
 
 
-def refuse_given_results(outputs: dict[str, Any]) -> None:
+def expect_no_outputs(outputs: dict[str, Any]) -> None:
     for name, given in outputs.items():
         if isinstance(given, (Tensor, tuple, list)):
             raise TypeError(f"{name} is given, but a call with a DTensor writes to no array: use the result")

@@ -5,8 +5,8 @@ from typing import Any, NamedTuple
 import torch
 from torch import Tensor
 
-from ..calls.operands import from_front, is_array
-from ..calls.refusals import is_followed
+from ..calls.derivative_errors import records_gradient
+from ..calls.operands import is_array, wrap_dim
 from ..calls.sampling import temperatures
 from ..derivatives.log_probabilities import (
     Results,
@@ -18,8 +18,8 @@ from ..derivatives.log_probabilities import (
 )
 from ..derivatives.saved import savable
 from ..framework import TORCH
-from ..probes import holds, is_compiling
-from .arguments import LocalCalls, own_parameters, rows_of
+from ..probes import guard_or_false, is_compiling
+from .arguments import LocalCalls, make_rows, own_parameters
 from .order import in_default_order
 from .replicated import check_replicated
 from .shards import Shards
@@ -47,10 +47,10 @@ class Combined(NamedTuple):
 def log_softmax_topk(local: LocalCalls, logits: Any, arguments: dict[str, Any]) -> Any:
     if is_compiling() and is_strided(logits.placements):
         return list(outside_the_graph(log_softmax_topk, local, logits, arguments))
-    logits, dim, k = in_default_order(logits), from_front(logits, -1), arguments["k"]
+    logits, dim, k = in_default_order(logits), wrap_dim(logits, -1), arguments["k"]
     # The sum of a shard is sent relative to its best token, so every shard needs a candidate.
-    count = 1 if holds(k == 0) else k
-    rows = SplitRows(logits, dim, count) if sends_candidates(logits, dim, count) else rows_of(logits, dim)
+    count = 1 if guard_or_false(k == 0) else k
+    rows = SplitRows(logits, dim, count) if sends_candidates(logits, dim, count) else make_rows(logits, dim)
     check_replicated(local.check_filters, rows, arguments, ["temperature"])
     own = own_parameters(rows, arguments)
     if isinstance(rows, SplitRows):
@@ -63,7 +63,7 @@ def log_softmax_topk(local: LocalCalls, logits: Any, arguments: dict[str, Any]) 
 def _from_candidates(local: LocalCalls, rows: SplitRows, k: int, own: dict[str, Any]) -> Results:
     shard, shards, temperature = rows.keys, rows.shards, own["temperature"]
     own_logits, columns, own_sums = summarize_shard(local, shard, own)
-    if is_followed(shard) and is_array(temperature):
+    if records_gradient(shard) and is_array(temperature):
         # The backward pass also needs the shards' fractions, which a compiler may recompute from the temperature.
         temperature = savable(temperatures(temperature, shard))
     candidates = shards.exchange_candidates(own_logits, columns, *own_sums)
@@ -71,7 +71,7 @@ def _from_candidates(local: LocalCalls, rows: SplitRows, k: int, own: dict[str, 
     sums = ShardSums(*candidates.extras)
     log_probabilities, log_sum_exps, shard_fractions = combine(local, logits, sums, temperature)
     results = log_probabilities, candidates.indices.gather(-1, slots), log_sum_exps
-    if not is_followed(shard):
+    if not records_gradient(shard):
         return results
     is_diverged = has_diverged(log_sum_exps.isnan().unsqueeze(-1), sums.best_logits.amax(-1, keepdim=True))
     divisors = None if is_default_temperature(temperature) else temperatures(temperature, shard)

@@ -9,7 +9,7 @@ import torch
 from torch import Tensor
 
 from .rows import Rows, from_local
-from .strided import is_strided, placed_like
+from .strided import is_strided, redistribute_like
 
 
 class _Dependent(torch.autograd.Function):  # type: ignore[misc]
@@ -40,5 +40,5 @@ class AbsentRows(Rows):
         nothing = torch.empty((), dtype=part.dtype, device=self.x.device)
         result = from_local(nothing, mesh, placements, part.shape)
         if is_strided(placements):
-            result = placed_like(result, placements, self.x)
+            result = redistribute_like(result, placements, self.x)
         return _Dependent.apply(self.x, result) if part.requires_grad else result

@@ -13,13 +13,13 @@ import torch
 from torch import Tensor
 from torch.distributed.tensor import DTensor
 
-from ..._arguments.lists import Described
+from ..._arguments.lists import Descriptions
 from ..._frameworks import Framework
 from ..framework import TORCH
 from .rows import Rows, is_sharded
 
 # A check of `_functions/ranges.py`. Its last parameter has the values of the arguments that are tensors or floats.
-Check = Callable[[Framework, Any, Mapping[str, Any], Described], None]
+Check = Callable[[Framework, Any, Mapping[str, Any], Descriptions], None]
 
 
 def check_replicated(check: Check, rows: Rows, arguments: Mapping[str, Any], names: Sequence[str]) -> None:

@@ -6,10 +6,10 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from ..calls.operands import from_front
+from ..calls.operands import wrap_dim
 from ..probes import is_compiling
 from .agreement import gathered
-from .arguments import LocalCalls, refuse_given_results, rows_of, tensor_of
+from .arguments import LocalCalls, expect_no_outputs, make_rows, to_tensor
 from .order import in_default_order
 from .rows import Rows
 from .strided import is_strided, outside_the_graph
@@ -26,13 +26,13 @@ def _own_count(rows: Rows, count: Tensor) -> Tensor:
 def route(local: LocalCalls, logits: Any, arguments: dict[str, Any]) -> list[Any]:
     if is_compiling() and is_strided(logits.placements):
         return list(outside_the_graph(route, local, logits, arguments))
-    refuse_given_results({"out": arguments["out"]})
-    rows = rows_of(in_default_order(logits), from_front(logits, -1))
+    expect_no_outputs({"out": arguments["out"]})
+    rows = make_rows(in_default_order(logits), wrap_dim(logits, -1))
     own = {name: gathered(value) for name, value in arguments.items() if name not in _ARRAYS}
     own["bias"] = rows.whole(arguments["bias"])
     padding = arguments["padding"]
     if rows.are_divided and padding is not None:
-        own["padding"] = rows.own("padding", tensor_of(rows, "padding", padding, "bool"))
+        own["padding"] = rows.own("padding", to_tensor(rows, "padding", padding, "bool"))
     else:
         own["padding"] = rows.whole(padding)
     count = own["unpadded_tokens"] = rows.whole(arguments["unpadded_tokens"])

@@ -13,7 +13,7 @@ from ..framework import TORCH
 from .agreement import expect_same_shape, gathered
 from .order import in_default_order
 from .shards import Shards, chunk_lengths, has_shards, shard_index
-from .strided import is_strided, placed_like
+from .strided import is_strided, redistribute_like
 
 # Ends the errors that mention the number of rows, which a rank cannot verify without a collective.
 ADVICE_FOR_UNEQUAL_BATCHES = (
@@ -105,7 +105,7 @@ class Rows:
         array = in_default_order(array)
         if is_strided(self.x.placements):
             expect_same_shape(array, placements)
-            return placed_like(array, placements, self.x).to_local()
+            return redistribute_like(array, placements, self.x).to_local()
         differing_dims = [
             dim
             for dim in range(array.dim())
@@ -196,4 +196,4 @@ class Rows:
             items = [part.shape[self.dim]] if has_items else []
             shape = [*self.shape[: self.dim], *items, *self.shape[self.dim :]]
             result = from_local(part, x.device_mesh, placements, shape)
-        return placed_like(result, placements, x) if is_strided(placements) else result
+        return redistribute_like(result, placements, x) if is_strided(placements) else result

@@ -5,12 +5,12 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from ..._arguments.scalars import FLOATS
-from ..calls.operands import from_front, is_array, length_along
+from ..._arguments.scalars import FLOAT_PARAMETERS
+from ..calls.operands import is_array, length_along, wrap_dim
 from ..calls.sampling import options_in_use
 from ..framework import TORCH
-from ..probes import holds, is_compiling
-from .arguments import LocalCalls, own_parameters, rows_of
+from ..probes import guard_or_false, is_compiling
+from .arguments import LocalCalls, make_rows, own_parameters
 from .log_softmax import ShardSums, combine, summarize_shard
 from .order import in_default_order
 from .replicated import check_replicated
@@ -27,19 +27,19 @@ _OF_BEST_K = (
     *("survivors", "log_probabilities=survivors"),
 )
 # Their numbers have a range, which the CPU engine checks.
-_CHECKED = (*FLOATS, "ks", "ids")
+_CHECKED = (*FLOAT_PARAMETERS, "ks", "ids")
 
 
 def sample(local: LocalCalls, logits: Any, call: dict[str, Any]) -> list[Any]:
     if is_compiling() and is_strided(logits.placements):
         return list(outside_the_graph(sample, local, logits, call))
-    logits, dim = in_default_order(logits), from_front(logits, -1)
+    logits, dim = in_default_order(logits), wrap_dim(logits, -1)
     # A small `k` counts as a top-k even if it exceeds the vocabulary, whose size the ranks may disagree about.
-    in_use = options_in_use(call, TORCH.larger(length_along(logits, dim), MAX_K_FOR_ANY_SHARDS + 1))
+    in_use = options_in_use(call, TORCH.maximum(length_along(logits, dim), MAX_K_FOR_ANY_SHARDS + 1))
     sends_winners = all(option in _OF_WINNERS for option in in_use)
     k = 1 if sends_winners else _bound_of_candidates(call, in_use)
     is_split = sends_candidates(logits, dim, k, call["id_offset"])
-    rows = SplitRows(logits, dim, k, call["k"]) if is_split else rows_of(logits, dim)
+    rows = SplitRows(logits, dim, k, call["k"]) if is_split else make_rows(logits, dim)
 
     seed = call["seed"]
     is_divided = any(
@@ -72,7 +72,7 @@ def _from_candidates(local: LocalCalls, rows: SplitRows, k: Any, own: dict[str, 
     logits, ids, sums, _ = rows.shards.exchange_candidates(*own_candidates, *own_sums)
 
     # A `max_k` that covers the vocabulary lets `ks` turn top-k off. For the padded candidates it would not.
-    covers_all = own["max_k"] is not None and holds(own["max_k"] >= rows.x.shape[-1])
+    covers_all = own["max_k"] is not None and guard_or_false(own["max_k"] >= rows.x.shape[-1])
     arguments = {**own, "mask": None, "ids": ids, "max_k": None if covers_all else own["max_k"]}
     results = list(local.sample(logits, arguments))
     if covers_all and own["survivors"]:

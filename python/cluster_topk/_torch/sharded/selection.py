@@ -7,12 +7,12 @@ import torch
 from torch import Tensor
 
 from .. import private
-from ..calls.operands import TOPK_LIMIT, expect_k, from_front
-from ..calls.repeating import repeating
+from ..calls.determinism import deterministic_options
+from ..calls.operands import TOPK_LIMIT, expect_k, wrap_dim
 from ..calls.selection import RESULTS
 from ..framework import TORCH
 from ..probes import is_compiling
-from .arguments import own_options, refuse_given_results, rows_of
+from .arguments import expect_no_outputs, make_rows, own_options
 from .order import in_default_order
 from .replicated import Check, check_replicated
 from .split import SplitRows, sends_candidates
@@ -66,16 +66,16 @@ def select(
         return list(outside_the_graph(select, function, select_plain, check, x, outputs, arguments))
     options = dict(arguments)
     k, dim, largest, sorted = options.pop("k"), options.pop("dim"), options.pop("largest"), options.pop("sorted")
-    refuse_given_results(outputs)
-    x, dim = in_default_order(x), from_front(x, dim)
+    expect_no_outputs(outputs)
+    x, dim = in_default_order(x), wrap_dim(x, dim)
     needs_all = any(options[name] is not None for name in options if name not in _OF_CANDIDATES)
     is_split = not needs_all and outputs.get("tie_counts", False) is False and sends_candidates(x, dim, k)
-    rows = SplitRows(x, dim, k) if is_split else rows_of(x, dim)
+    rows = SplitRows(x, dim, k) if is_split else make_rows(x, dim)
     check_replicated(check, rows, arguments, _CHECKED)
     options = own_options(rows, options)
     # Ranks with the same rows must get the same results.
     if any(each.is_replicate() and x.device_mesh.size(axis) > 1 for axis, each in enumerate(rows.item_placements)):
-        sorted, options = repeating(rows.keys, k, sorted, _alike_on_all_devices(options))
+        sorted, options = deterministic_options(rows.keys, k, sorted, _alike_on_all_devices(options))
     if isinstance(rows, SplitRows):
         # In the order of their indices, so that ties and any order come out as in the whole row.
         own = {**options, "order": "sorted_by_index", "index_dtype": torch.int32}

@@ -8,7 +8,7 @@ from torch import Tensor
 
 from .. import private
 from ..framework import TORCH
-from ..probes import is_compiling, run_by_tracer
+from ..probes import assume_constant_result, is_compiling
 from .agreement import PASS_SHAPE, expect_same_numbers, int64_tensor, stacked_messages
 from .strided import is_strided
 
@@ -29,7 +29,7 @@ def sharding_axes(x: Any, dim: int) -> list[int]:
 
 
 # The compiler of older versions of torch cannot trace it.
-@run_by_tracer
+@assume_constant_result
 def rank_on_axis(mesh: Any, axis: int) -> int:
     """Returns this rank's position in a collective. On a permuted mesh it differs from the rank's coordinate."""
     return int(mesh.get_local_rank(axis))
@@ -175,7 +175,7 @@ class Shards:
         headers, *stacked = self.all_gather([header, *parts])
         lengths = headers[:, 0]
         # The postponed error stands, unless the lengths can be read and contradict the shape.
-        if self._error is not None and (TORCH.way(lengths, None) != "direct" or lengths.sum() == self.total):
+        if self._error is not None and (TORCH.dispatch_path(lengths, None) != "direct" or lengths.sum() == self.total):
             raise self._error
         all_fit = (headers[:, 1] == check_number).all()
         cause = _NOT_CHUNKS if self._assumes_chunks else _MASK_DOES_NOT_FIT

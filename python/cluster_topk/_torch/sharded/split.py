@@ -6,10 +6,10 @@ import torch
 from torch import Tensor
 
 from ..._arguments.masks import has_words
-from ..._arguments.scalars import MOST_K
-from ..._arguments.shifted import words_of_slice
+from ..._arguments.scalars import MAX_K
+from ..._arguments.shifted import slice_words
 from ..framework import TORCH
-from ..probes import holds, is_compiling
+from ..probes import guard_or_false, is_compiling
 from .rows import Rows
 from .shards import Shards, chunk_lengths, has_shards, resized
 
@@ -25,12 +25,12 @@ def sends_candidates(x: Any, dim: int, k: Any, id_offset: int = 0) -> bool:
 
     A call with an invalid `k` or `id_offset` gathers the shards, so that every rank raises the plain call's error.
     """
-    if not (has_shards(x, dim) and k is not None and holds(k > 0) and holds(id_offset >= 0)):
+    if not (has_shards(x, dim) and k is not None and guard_or_false(k > 0) and guard_or_false(id_offset >= 0)):
         return False
-    if not holds(id_offset + x.shape[dim] <= MOST_K):
+    if not guard_or_false(id_offset + x.shape[dim] <= MAX_K):
         return False
     key_bytes = x.dtype.itemsize
-    return holds(k <= MAX_K_FOR_ANY_SHARDS) or holds(
+    return guard_or_false(k <= MAX_K_FOR_ANY_SHARDS) or guard_or_false(
         k * (key_bytes + _COLUMN_BYTES) < chunk_lengths(x, dim, x.shape[dim])[0] * key_bytes
     )
 
@@ -48,7 +48,7 @@ class SplitRows(Rows):
     def __init__(self, x: Any, dim: int, *ks: Any) -> None:
         """`ks` are the values of `k` that led the call to send candidates. None stands for no top-k."""
         super().__init__(x, dim)
-        if any(k is not None and not holds(k <= MAX_K_FOR_ANY_SHARDS) for k in ks):
+        if any(k is not None and not guard_or_false(k <= MAX_K_FOR_ANY_SHARDS) for k in ks):
             self.shards.expect_all_to_send_candidates()
 
     def _keys_from(self, shard: Tensor, shards: Shards) -> Tensor:
@@ -85,5 +85,5 @@ class SplitRows(Rows):
         if not has_words(TORCH, words):
             # The local call rejects it on every rank.
             return words
-        words = words_of_slice(TORCH, words, shards.assume_chunks(), shards.own_length)
+        words = slice_words(TORCH, words, shards.assume_chunks(), shards.own_length)
         return resized(words, words.dim() - 1, (shards.own_length + 31) // 32)

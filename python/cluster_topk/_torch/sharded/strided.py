@@ -51,7 +51,7 @@ class _Placed(torch.autograd.Function):  # type: ignore[misc]
         return _Placed.apply(gradient, *ctx.way_back), None, None
 
 
-def placed_like(x: Any, placements: Sequence[Any], like: Any) -> Any:
+def redistribute_like(x: Any, placements: Sequence[Any], like: Any) -> Any:
     """`x` in these placements, none of which is partial. Their strided shards mean what those of `like` do."""
     placements = tuple(placements)
     if _gives_order(like):

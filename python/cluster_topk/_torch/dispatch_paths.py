@@ -1,4 +1,4 @@
-"""Chooses the way of a call."""
+"""Chooses the dispatch path of a call."""
 
 import sys
 from typing import Any
@@ -8,7 +8,7 @@ from torch import DispatchKey, Tensor
 from torch.autograd import forward_ad
 from torch.nn import Parameter
 
-from .._frameworks.base import Way
+from .._frameworks.base import DispatchPath
 from . import private
 from .storage import is_tracing, is_wrapped
 
@@ -21,10 +21,10 @@ FORWARD_LEVEL = private.FORWARD_LEVEL.name
 _AUTOGRAD = getattr(DispatchKey, "AutogradFunctionality", DispatchKey.AutogradOther)
 
 
-def way(x: Tensor, out: Any) -> Way:
-    """The first row that holds decides. Compiled code has only the first three, in `compiled_way`.
+def choose_path(x: Tensor, out: Any) -> DispatchPath:
+    """The first row that holds decides. Compiled code has only the first three, in `compiled_path`.
 
-    | the call | way | why |
+    | the call | path | why |
     | --- | --- | --- |
     | is of a `DTensor` | sharded | each rank has only some rows |
     | is of a nested tensor | operator | its checks refuse the tensor, before anything asks for a shape |
@@ -72,7 +72,7 @@ def expect_not_nested(name: str, x: Any) -> None:
         raise TypeError(f"{name} is a nested tensor: pass its values() and, for ragged rows, its offsets() as offsets")
 
 
-def compiled_way(name: str, x: Tensor) -> Way:
+def compiled_path(name: str, x: Tensor) -> DispatchPath:
     expect_not_nested(name, x)
     return "sharded" if is_distributed(x) else "operator"
 

@@ -12,13 +12,13 @@ from typing import Any
 
 from torch import Tensor
 
-from ..probes import holds
+from ..probes import guard_or_false
 
 # Up to this `k` the kernel that selects also makes the indices ascend.
-_MOST_ASCENDING = 4096
+_MAX_ASCENDING_K = 4096
 
 
-def repeating_order(x: Tensor, order: str) -> str:
+def deterministic_order(x: Tensor, order: str) -> str:
     """An order that keeps the promises of the one asked for, and that a second call repeats."""
     return "stable_sorted" if x.is_cuda and order in ("unsorted", "sorted") else order
 
@@ -26,10 +26,10 @@ def repeating_order(x: Tensor, order: str) -> str:
 def _ascends_cheaply(x: Tensor, k: Any, options: Mapping[str, Any]) -> bool:
     """Whether the kernels for rows with lengths serve the call. These take longer to sort by value."""
     has_lengths = any(options.get(name) is not None for name in ("lengths", "ends", "offsets"))
-    return has_lengths and x.element_size() in (2, 4) and holds(k <= _MOST_ASCENDING)
+    return has_lengths and x.element_size() in (2, 4) and guard_or_false(k <= _MAX_ASCENDING_K)
 
 
-def repeating(x: Tensor, k: Any, sorted: bool, options: Mapping[str, Any]) -> tuple[bool, dict[str, Any]]:
+def deterministic_options(x: Tensor, k: Any, sorted: bool, options: Mapping[str, Any]) -> tuple[bool, dict[str, Any]]:
     """`sorted` and the options of a selection that repeats. Wrong ones stay, for the native module to refuse."""
     options = dict(options)
     if not x.is_cuda:
@@ -43,5 +43,5 @@ def repeating(x: Tensor, k: Any, sorted: bool, options: Mapping[str, Any]) -> tu
     if order is None:
         return True, options
     if sorted or order == "unsorted":
-        return True, {**options, "order": repeating_order(x, order)}
+        return True, {**options, "order": deterministic_order(x, order)}
     return sorted, options
