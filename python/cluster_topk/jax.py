@@ -216,8 +216,10 @@ def _lower(platform: str, context: Any, operand: Any, *, k: int, is_stable: bool
     # XLA can shard a custom call only along its leading dimensions, so a call that may be sharded is transposed.
     outer, length, inner = math.prod(shape[:axis]), shape[axis], math.prod(shape[axis + 1 :])
     workspace_bytes = _native.xla_column_workspace_bytes(dtype.name, (outer, length, inner), k)
+    # JAX refuses to merge the later dimensions if one of them has an explicit mesh axis, even of a single device.
+    may_be_sharded = _automatic_device_count(context) > 1 or any(context.avals_in[0].sharding.spec[axis + 1 :])
     select: Callable[[Any], Any]
-    if workspace_bytes is not None and _automatic_device_count(context) == 1:
+    if workspace_bytes is not None and not may_be_sharded:
         select = partial(_select_columns, k=k, axis=axis, workspace_bytes=workspace_bytes if platform == "cuda" else 0)
     else:
         select_rows = partial(_top_k_p.bind, k=k, is_stable=is_stable, axis=len(shape) - 1)

@@ -190,6 +190,16 @@ def test_sharded_columns_stay_where_they_are(kind):
         assert_same(compiled(x), by_lax(plain, 3, axis=1))
 
 
+@pytest.mark.parametrize("named_dim", [0, 2, 3])
+def test_columns_on_an_explicit_mesh_of_one_device(kind, named_dim):
+    plain = keys((4, 20, 6, 2))
+    mesh = jax.make_mesh((1,), ("a",), axis_types=(AxisType.Explicit,), devices=devices(kind)[:1])
+    x = jax.device_put(plain, NamedSharding(mesh, P(*[None] * named_dim, "a")))
+    with using(mesh):
+        results = top_k(x, 3, axis=1)
+    assert_same(results, by_lax(plain, 3, axis=1))
+
+
 def test_eager_calls(kind):
     x, wanted = compare(kind, lambda top_k, x: top_k(x, 5), keys((3, 40)))
     assert {device for result in top_k(x, 5) for device in result.devices()} == {devices(kind)[0]}
