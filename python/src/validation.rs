@@ -1,5 +1,5 @@
 //! Checks the values in a call's list arguments before they are copied to a GPU, where a kernel could only
-//! clamp invalid values. `_functions/numbers.py` collects the arguments, and the library makes the checks.
+//! clamp invalid values. `_functions/ranges.py` collects the arguments, and the library makes the checks.
 //! Calls with a `DTensor` on the CPU are checked here too.
 //!
 //! An argument with the wrong type or shape is skipped here. It is rejected later, when it is imported.
@@ -24,7 +24,7 @@ use std::collections::HashMap;
 type ArgumentDescriptions<T> = HashMap<String, (Vec<usize>, Option<T>)>;
 
 /// Calls `function` in the default floating-point mode, in which subnormal numbers are not flushed to zero.
-/// `_arguments/float_mode.py` says what `function` may do.
+/// `_to_float` in `_arguments/scalars.py` says what `function` may do.
 #[pyfunction]
 pub(crate) fn call_in_default_float_mode<'py>(function: &Object<'py>) -> PyResult<Object<'py>> {
     in_default_float_mode(|| function.call0())
@@ -199,7 +199,7 @@ impl IntegerArguments {
         let (rows, shape) = self.rows_and_shape(shape, dim)?;
         // Check the mask's width only if the mask is packed and the rows have starts or are ragged. For other
         // calls, the import checks the mask's shape, so the mask is given the maximum width here, which
-        // passes the library's check. "mask has words" is not a real argument: `_functions/numbers.py` sets
+        // passes the library's check. "mask has words" is not a real argument: `_functions/ranges.py` sets
         // it to 1 for a packed mask.
         let has_row_starts =
             !matches!(rows.layout, LayoutToCheck::FullRows | LayoutToCheck::Padded { starts: None, .. });

@@ -26,7 +26,7 @@ LAYERS = [
     ("_torch.derivatives",),
     ("_torch.calls",),
     ("_torch.framework",),
-    ("_torch.ways",),
+    ("_torch.dispatch_paths",),
     ("_frameworks",),
     ("_arguments",),
     ("_torch.probes", "_torch.storage", "_torch.timing", "_torch.variable"),
@@ -34,7 +34,9 @@ LAYERS = [
     ("_helpers", "_native", "_options", "_torch"),
 ]
 # The lookup loads torch's side of the interface once a tensor arrives.
-UPWARDS = {("cluster_topk._frameworks.lookup", f"cluster_topk._torch.{name}") for name in ("framework", "ways")}
+UPWARDS = {
+    ("cluster_topk._frameworks.lookup", f"cluster_topk._torch.{name}") for name in ("framework", "dispatch_paths")
+}
 
 
 def name_of(path):
@@ -95,7 +97,7 @@ def test_the_root_has_only_public_modules_and_those_that_pickles_name():
 
 def test_no_modules_import_each_other():
     graph = {module: imports(path) for module, path in MODULES.items()}
-    assert "cluster_topk._functions.operators" in graph["cluster_topk._functions.dispatch"], (
+    assert "cluster_topk._functions.result_types" in graph["cluster_topk._functions.lazy"], (
         "imports within functions count"
     )
     TopologicalSorter(graph).prepare()

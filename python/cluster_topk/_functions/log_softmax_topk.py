@@ -5,7 +5,7 @@ from typing import Any
 from .._arguments.scalars import expect_one_k
 from .._jobs import LogSoftmaxTopK
 from .._torch.probes import is_tensor
-from .dispatch import run
+from .dispatch import LOG_SOFTMAX_TOPK, run
 
 
 def log_softmax_topk(logits: Any, k: int, *, temperature: Any = 1.0, mask: Any = None) -> LogSoftmaxTopK:
@@ -35,8 +35,8 @@ def log_softmax_topk(logits: Any, k: int, *, temperature: Any = 1.0, mask: Any =
     if temperature is None:
         temperature = 1.0
     elif type(temperature) is not float and is_tensor(logits):
-        from .._torch.calls.refusals import expect_constant
+        from .._torch.calls.derivative_errors import expect_constant
 
         expect_constant("temperature", temperature, "the log-probabilities")
     arguments = {"k": k, "temperature": temperature, "mask": mask}
-    return LogSoftmaxTopK(*run("log_softmax_topk", "logits", logits, arguments))
+    return LogSoftmaxTopK(*run(LOG_SOFTMAX_TOPK, logits, arguments))

@@ -331,7 +331,7 @@ fn with_checked_call<'py, T>(
 /// items by index faster than it sorts them by value. For all other calls, ordering by index needs slower
 /// kernels or more launches than sorting by value.
 ///
-/// `_torch/calls/repeating.py` applies the same rule.
+/// `_torch/calls/determinism.py` applies the same rule.
 fn cheapest_fixed_order(keys: &SelectionKeys<'_>) -> OutputOrdering {
     // Up to this `k`, the selection kernel itself can order the items by index.
     const MAX_K_FOR_INDEX_ORDER: usize = 4096;
