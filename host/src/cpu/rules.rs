@@ -9,7 +9,8 @@ pub(crate) struct SelectionRules {
     /// Whether the output is sorted best key first, with equal keys in ascending index order. The engine also
     /// uses this order for `Sorted`, which would allow equal keys in any order.
     pub(crate) sorts_by_key: bool,
-    /// Whether the output is sorted by index.
+    /// Whether the output is sorted by index. The methods in `segment` ignore this, and leave that sort to
+    /// their callers.
     pub(crate) sorts_by_index: bool,
 }
 

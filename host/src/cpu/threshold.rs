@@ -1,11 +1,13 @@
-//! Finds which keys of a row are the k best, without listing them, so the memory needed does not depend on
-//! the row. Sparsification uses this to zero or flag the other keys.
+//! Finds which keys of a row are the k best, without listing them, so the memory needed does not grow with k.
+//! Sparsification uses this to zero or flag the other keys.
 //!
-//! Radix passes find the [rank](super#ranks) of the k-th key. The result is a [`RowCutoff`], which keeps
-//! every key above that rank, and the preferred ties.
+//! The [rank](super#ranks) of the k-th key comes from the radix passes of [`ThresholdRow::find_kth`] for a
+//! long row, and otherwise from a selection that the caller runs. [`ThresholdRow::cutoff`] turns it into a
+//! [`RowCutoff`], which keeps every key above that rank, and the preferred ties.
 //!
-//! The loops over keys have no branches, so that the compiler vectorises them. It vectorises a loop badly
-//! once it has unrolled it, so these loops deliberately do not have constant lengths.
+//! The loops that compute ranks or write the output have no branches, so that the compiler vectorises them.
+//! It vectorises a loop badly once it has unrolled it, so these loops deliberately do not have constant
+//! lengths.
 
 use crate::cpu::engine::Cpu;
 use crate::cpu::ranks;
@@ -24,7 +26,7 @@ use core::ops::Range;
 /// The number of keys that one word of a mask covers.
 const KEYS_PER_WORD: usize = 32;
 
-/// The number of keys whose ranks are computed at a time.
+/// The number of keys in a *tile*, whose ranks are computed together.
 pub(crate) const KEYS_PER_TILE: usize = 16 * KEYS_PER_WORD;
 
 /// Returns how many bits of a rank one radix pass handles.
@@ -32,7 +34,7 @@ const fn digit_bits<K: Key>() -> u32 {
     if size_of::<K>() == 1 { 8 } else { 16 }
 }
 
-/// Returns the size of each thread's histogram.
+/// Returns the size in bytes of each thread's histogram, which has a `u32` for each value of a digit.
 pub(crate) const fn histogram_bytes<K: Key>() -> u64 {
     4 << digit_bits::<K>()
 }
@@ -140,7 +142,8 @@ impl<K: Key> ThresholdRow<'_, K> {
     /// digit. If the mask allows fewer than `k` keys, the result has rank zero.
     pub(crate) fn find_kth(&self, cpu: &Cpu, k: usize) -> Result<ThresholdKey<K>, Error> {
         let tiles = self.len.div_ceil(KEYS_PER_TILE);
-        // Each thread must count more keys than its histogram has buckets to clear and to sum.
+        // Clearing and summing a histogram of 2^16 buckets pays off only for a thread that counts more keys
+        // than that.
         let tiles_per_thread = tiles.div_ceil(cpu.threads()).max((1 << 17) / KEYS_PER_TILE);
         let histograms =
             (0..tiles.div_ceil(tiles_per_thread)).map(|_| try_filled_vec(0u32, 1 << digit_bits::<K>()));

@@ -31,8 +31,8 @@ impl<'i, K: Key> Sparsifying<'i, '_, K, DeviceMemory> {
 
     fn job_plan(&self, gpu: &Gpu, contract: Contract) -> Result<JobPlan<'i, K>, Error> {
         let (shape, spec) = (self.validate()?, selection_spec(contract));
-        // The placeholder for the output has its own allocator, so that it does not count towards the
-        // workspace.
+        // Planning needs only a placeholder for the output. It has its own allocator, so that it does not
+        // count towards the workspace.
         let mut placeholders = WorkspaceAllocator::NONE;
         let out = placeholders.allocate(shape.output_len);
         let mut scratch = WorkspaceAllocator::NONE;
@@ -93,8 +93,8 @@ impl<'i, K: Key> Sparsifying<'i, '_, K, DeviceMemory> {
         // SAFETY: the caller guarantees the conditions for a capture. `launch` has finished binding the
         // buffers that the selection uses, and is still alive.
         unsafe { gpu.enqueue_selection(selection, &spec, launch_mode) }?;
-        // The first launch has no indices, which makes it clear the rows, with a thread for every four
-        // elements. The second launch writes the items, with a thread for each.
+        // The first launch gets a null address for the indices, which tells the kernel to zero the rows, with
+        // a thread for every four elements. The second launch writes the items, with a thread for each.
         for (indices, threads_per_row) in [(0, length.div_ceil(4)), (indices, max_items)] {
             let make_params = |threads_log2| ScatterParams { indices, threads_log2, ..params };
             // SAFETY: `validate` has checked the length of the output. These launches run after the

@@ -23,7 +23,7 @@ struct SparsifyItems<K> {
     indices: Vec<u32>,
 }
 
-/// The index that pads a row with fewer than `max_items` items.
+/// The index in the unused slots of a row that has fewer than `max_items` items.
 const ABSENT_INDEX: u32 = u32::MAX;
 
 impl_host_job! {
@@ -46,7 +46,8 @@ impl_host_job! {
 }
 
 impl<'i, K: Key> Sparsifying<'i, '_, K, HostMemory> {
-    /// Returns the keys and their `[outer, length, inner]`, if the call selects along an inner axis.
+    /// Returns the keys and their `[outer, length, inner]`, if the call allows an axis and its keys are an
+    /// axis of a contiguous array. `inner` may be 1.
     fn axis_input(&self) -> Option<(&'i [K], [usize; 3])> {
         let (true, InputRows::OutOfPlace(segments)) = (self.allows_axis, self.keys) else { return None };
         let (keys, SegmentLayout::Axis { outer, length, inner, element_stride: 1, .. }, _) = segments.lower()
@@ -58,7 +59,7 @@ impl<'i, K: Key> Sparsifying<'i, '_, K, HostMemory> {
 
     fn validate_on_host(&self) -> Result<SparsifyShape, Error> {
         let Some((keys, [outer, length, inner])) = self.axis_input() else { return self.validate() };
-        // The array has the limits and the size of contiguous rows.
+        // Validate the array as `outer * inner` contiguous rows, which have the same size and size limits.
         let rows = Segments::rows(keys, outer.saturating_mul(inner), length).erase_static_bound();
         let shape = self.validate_with_dimensions(InputRows::OutOfPlace(rows).dimensions()?)?;
         if shape.pitch == length { Ok(SparsifyShape { inner, ..shape }) } else { Err(Error::NotRows) }

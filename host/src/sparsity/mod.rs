@@ -19,7 +19,8 @@
 //! top-k selection with the same determinism and tie-break would return, and they are copied bit for bit. The
 //! environment's output ordering, target architectures and backend are ignored.
 //!
-//! The GPU engine needs the workspace of the selection, plus one key and 4 bytes per kept item.
+//! The GPU engine needs the workspace of the selection, plus one key and 4 bytes per kept item. [`flag_best`]
+//! stores no keys there, and a mask adds 4 bytes per row.
 //!
 //! In host memory, a large call that keeps many keys does not build a list of them. It finds the k-th key of
 //! each row and uses it as a threshold. This applies if the rows have at least 256 keys and `k` can be 1/16
@@ -195,7 +196,8 @@ impl<'i, 'o, K: Key, M: Memory> Sparsifying<'i, 'o, K, M> {
         self.validate_with_dimensions(self.keys.dimensions()?)
     }
 
-    /// Works like [`validate`](Self::validate), for keys that have already been checked.
+    /// Works like [`validate`](Self::validate), but takes the dimensions from a caller that has already
+    /// validated the keys.
     fn validate_with_dimensions(&self, [rows, length]: [usize; 2]) -> Result<SparsifyShape, Error> {
         let max_items = checked_max_k(self.k, rows)?.min(length);
         let pitch = self.pitch.unwrap_or(length);

@@ -114,10 +114,12 @@ impl<K: Key> Sparsifying<'_, '_, K, HostMemory> {
             spec.contract,
         );
         let cutoffs = self.find_cutoffs(engine, spec, shape, order)?;
-        // A mask row has been validated only if its row keeps some key, so the other rows must not read it.
+        // A row's mask may not have been validated if the row keeps no key, so such a row must not read its
+        // mask.
         let mask_words = |row: usize| {
             self.mask.filter(|_| !cutoffs[row].rejects_all()).and_then(|mask| mask.words_for_segment(row))
         };
+        // This selection is never run. It only serves to locate the rows of the input.
         let selection = match self.keys {
             InputRows::OutOfPlace(rows) => Some(self.params.selection_call(rows, self.k, None)),
             InputRows::InPlace(_) => None,

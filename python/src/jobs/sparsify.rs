@@ -19,8 +19,9 @@ use cluster_topk::{Key, KeyType, Segments};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
-/// Up to this length, the CPU reads and writes rows along an inner dimension in place. Longer rows are made
-/// contiguous, which lets the engine keep a large part of them without listing the items.
+/// Up to this length, the CPU reads and writes rows along an inner dimension without transposing them. Longer
+/// rows are made contiguous, because only then can the engine use a threshold instead of a list of items for
+/// a large `k`.
 const MAX_AXIS_LEN: usize = 255;
 
 /// Returns the sparse array, or a boolean array if the argument `flags` is true.
@@ -63,6 +64,8 @@ pub(crate) fn sparsify<'py>(
         // The engine writes flags as bytes, through a uint8 view of the boolean result.
         let output_dtype = if writes_flags { KeyType::U8 } else { dtype };
         let mut out = arguments.optional("out", Ok)?;
+        // With `preserve_format`, the result for a non-contiguous `x` is allocated with a layout like that of
+        // `x`.
         let needs_format =
             out.is_none() && x.contiguous_buffer.is_none() && arguments.get("preserve_format")?.to_bool()?;
         if needs_format {

@@ -23,7 +23,8 @@ pub(super) struct CustomCall {
     values: Buffer,
     indices: Buffer,
     workspace: Option<Buffer>,
-    /// The numbers of keys before, along and after the selected axis.
+    /// `[outer, length, inner]`: the size of the selected axis, between the products of the dimensions before
+    /// and after it.
     shape: [usize; 3],
     k: usize,
 }
@@ -32,7 +33,7 @@ pub(super) struct CustomCall {
 #[derive(PartialEq, Eq, Hash)]
 pub(super) struct CallSignature {
     key_type: KeyType,
-    /// The numbers of keys before, along and after the selected axis.
+    /// The keys' `[outer, length, inner]`, as in [`CustomCall::shape`].
     shape: [usize; 3],
     k: usize,
     workspace_bytes: usize,
@@ -61,7 +62,8 @@ fn invalid_argument(text: &str) -> HandlerError {
 }
 
 impl CustomCall {
-    /// Parses a call that selects along the last axis, or along the one before it if it `selects_columns`.
+    /// Parses a call that selects along the last axis, or along the second to last if `selects_columns` is
+    /// set.
     pub(super) fn from_frame(frame: &CallFrame<'_>, selects_columns: bool) -> Result<Self, HandlerError> {
         let XLA_FFI_CallFrame { args, rets, .. } = frame.raw();
         // SAFETY: XLA's operand list has `args.size` types and entries, which live as long as the frame.

@@ -14,8 +14,9 @@ use crate::validate::HostShape;
 /// The maximum size of an item in the [staging rows](crate::cpu::io::axis) of an axis: a key, and either a
 /// value or two indices.
 const AXIS_ITEM_BYTES: u64 = 24;
-/// The size of the slices that a task along an axis stores per output slot. Each of three outputs needs one
-/// slice for the partial matrix at the start of the task, and one for the partial matrix at its end.
+/// The size of the slice references that a task along an axis stores per output slot. An output is a sequence
+/// of matrices, and a task may begin and end in the middle of one. Each of three outputs needs
+/// one slice for each of those two partial matrices.
 const AXIS_SLICE_BYTES: u64 = 6 * size_of::<&[u8]>() as u64;
 
 /// The scratch memory of one thread, for the longest segment and the largest `k` of a call.
@@ -61,8 +62,8 @@ impl ScratchEstimate {
                 rank_bytes(key_sample::max_size(len)) + sort_copy_bytes,
                 candidate_bytes(select::max_candidates(k)),
             ),
-            // Fewer than k delegates are above the k-th one, and at most k groups are read again for
-            // equalling it.
+            // The candidates come from at most 2k groups: fewer than k whose delegate is above the k-th
+            // delegate, and at most k more that reach the bound.
             CpuStrategy::Delegates { group } => (
                 rank_bytes(delegates::DelegateLayout::new::<K::Ordered>(len, group).delegate_count())
                     + sort_copy_bytes,
@@ -101,6 +102,7 @@ pub(super) fn check_available<K: Key>(
     }
     let ScratchEstimate { used_bytes, growable_bytes, .. } =
         ScratchEstimate::new::<K>(shape, path, eligibility);
+    // The indirect path first selects the items' positions, as one `u32` each.
     let position_bytes = if matches!(path, SelectionPath::Indirect(_)) {
         4 * shape.max_k.min(shape.max_segment_size)
     } else {

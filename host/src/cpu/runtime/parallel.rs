@@ -43,7 +43,7 @@ pub(super) fn check_mappable(bytes: usize) -> Result<(), Error> {
 /// The threads that work on a call.
 #[derive(Clone, Debug, Default)]
 pub(crate) enum Pool {
-    /// rayon's global pool.
+    /// rayon's global pool, or the rayon pool that the calling thread belongs to, if there is one.
     #[default]
     Global,
     /// A pool that was created for the engine, or passed in by the user.
@@ -63,7 +63,7 @@ impl Pool {
             Self::Global if rayon::current_thread_index().is_some() || *HAS_GLOBAL_POOL => {
                 rayon::current_num_threads()
             }
-            // The engine never calls rayon if it has only one thread.
+            // With only one thread the engine never calls rayon, so it avoids an unusable global pool.
             Self::Global | Self::CallingThread => 1,
         }
     }
@@ -75,7 +75,9 @@ impl Pool {
     }
 
     /// Runs `work` so that its calls to [`for_each_chunk`] and [`sort_descending`] use this pool.
+    /// `CallingThread` installs nothing, so with it `work` must not call those functions.
     pub(crate) fn install<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
+        // The options turn `work` into an `FnMut` without a result, which can be passed as a trait object.
         let (mut work, mut result) = (Some(work), None);
         self.install_dyn(&mut || result = work.take().map(|work| work()));
         result.expect("`install_dyn` runs the closure exactly once")
@@ -108,8 +110,8 @@ impl Pool {
     }
 }
 
-/// Calls `work(chunk_index, chunk)` for each chunk of `chunk_len` items, in parallel on the
-/// [installed](Pool::install) pool.
+/// Calls `work(chunk_index, chunk)` for each chunk of `chunk_len` elements (the last may be shorter), in
+/// parallel on the [installed](Pool::install) pool.
 pub(crate) fn for_each_chunk<T: Send>(
     items: &mut [T],
     chunk_len: usize,

@@ -1,8 +1,8 @@
-//! Software prefetching. The hardware prefetches only during a pass over the keys, so without it the memory
-//! bus would be idle during the other steps of a selection.
+//! Software prefetching. The hardware prefetches only during a pass over the keys, so without software
+//! prefetches the memory bus would be idle during the other steps of a selection.
 
 pub(crate) const CACHE_LINE_BYTES: usize = 64;
-/// The maximum that one [`Prefetcher`] loads. More data would be evicted before it is read.
+/// The maximum number of bytes that one [`Prefetcher`] loads. More data would be evicted before it is read.
 const MAX_PREFETCH_BYTES: usize = 512 << 10;
 
 /// The cache that a line is loaded into.

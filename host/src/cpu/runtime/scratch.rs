@@ -18,7 +18,8 @@ pub(crate) struct SelectionScratch<R: RankBits> {
     pub(crate) key_sample: Vec<R>,
     /// The candidates, which are reduced in place to the selected items.
     pub(crate) indexed_candidates: Vec<IndexedCandidate<R>>,
-    /// Replaces `indexed_candidates` if the output needs no indices.
+    /// Replaces `indexed_candidates` if the output consists only of keys, and those can be recovered from
+    /// their ranks.
     pub(crate) key_only_candidates: Vec<KeyOnlyCandidate<R>>,
 }
 
@@ -27,7 +28,8 @@ pub(crate) struct SelectionScratch<R: RankBits> {
 pub(crate) struct KeyOnlyCandidate<R>(pub(crate) R);
 
 /// A candidate with its rank in the high bits and its index in the low 32 bits. The index is inverted if ties
-/// go to the smaller index, so the preferred candidate always compares as larger.
+/// go to the smaller index, so the preferred candidate compares as larger. For an output sorted by key,
+/// `prepare_output_order` later makes it inverted under either tie-break.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct IndexedCandidate<R: RankBits>(pub(crate) R::Packed);
 
@@ -116,8 +118,8 @@ impl_rank_with_scratch!(u8 u16 u32 u64);
 /// Returns an error unless the `threads` that work on a call can allocate `bytes` of memory in total.
 ///
 /// Some vectors grow while rows are being written, and by then a failure could not leave the outputs
-/// unchanged. This function therefore allocates their maximum size in advance, and frees it without touching
-/// it.
+/// unchanged. The caller therefore passes their maximum size in advance. This function allocates that much,
+/// and frees it without touching it.
 #[inline]
 pub(crate) fn check_allocatable(bytes: u64, threads: usize) -> Result<(), Error> {
     /// Smaller amounts are not checked, because a program that lacks even this much cannot continue anyway.

@@ -72,6 +72,7 @@ pub(crate) fn dispatch_wide<Op: SimdOp>(op: Op) -> Option<Op::Output> {
     }
 }
 
+/// Runs `op` inside a function that is compiled for the instruction set `S`.
 #[cfg(any(target_arch = "x86", target_arch = "x86_64"))]
 #[inline(always)]
 fn vectorize<S: Simd, Op: SimdOp>(simd: S, op: Op) -> Op::Output {
@@ -114,7 +115,7 @@ pub(crate) trait SimdRank: RankBits + SimdIntElement {
     /// otherwise 8.
     type PackingInput<S: Simd>: SimdInt<S, Element = Self, Unsigned = Self::PackingInput<S>>;
 
-    /// Builds a vector from the first 128-bit `blocks`, and ignores the blocks that do not fit.
+    /// Concatenates as many of the 128-bit `blocks` as fill one vector, and ignores the rest.
     fn concat_blocks<S: Simd>(blocks: [Vector128<S, Self>; 4]) -> Self::Vector<S>;
 
     /// Interleaves each 128-bit block of `a` with the corresponding block of `b`. The first result
@@ -134,6 +135,7 @@ pub(crate) type Vector128<S, R> = <<R as SimdRank>::Vector<S> as SimdBase<S>>::B
 
 type Pair<V> = (V, V);
 
+/// Implements [`SimdRank::interleave_blocks`] for 256-bit vectors.
 macro_rules! interleave_two_blocks {
     ($a:expr, $b:expr) => {{
         let (first, second) = $a.interleave($b);
@@ -142,6 +144,7 @@ macro_rules! interleave_two_blocks {
     }};
 }
 
+/// Implements [`SimdRank::interleave_blocks`] for 512-bit vectors.
 macro_rules! interleave_four_blocks {
     ($a:expr, $b:expr) => {{
         let (a, b) = ($a.split(), $b.split());
@@ -272,7 +275,7 @@ pub(crate) fn max_rank<S: Simd, R: SimdRank, const N: usize>(simd: S, ranks: &[R
     largest.reduce_max()
 }
 
-/// A comparison of ranks with a bound.
+/// A comparison of ranks, or of other unsigned integers, with a bound.
 #[derive(Clone, Copy)]
 pub(crate) enum RankPredicate<R> {
     Equal(R),

@@ -3,7 +3,8 @@
 /// The number of keys per loop iteration. With one key per iteration, the loop takes 1.5 times as long.
 const UNROLL_FACTOR: usize = 8;
 
-/// Sets each `out[i]` to `convert(keys[i * stride])`. The slice `keys` may end at the last key that is read.
+/// Sets each `out[i]` to `convert(keys[i * stride])`. `stride` must not be 0. The slice `keys` may end at the
+/// last key that is read.
 ///
 /// Do not replace the loops by `step_by`, whose speed depends on how well the compiler optimises that
 /// iterator. Rust 1.100 clamps each address to the end of the slice before it computes the next, which takes

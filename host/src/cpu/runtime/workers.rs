@@ -21,8 +21,8 @@ pub(crate) enum SegmentWorkers {
 
 impl SegmentWorkers {
     /// Chooses the workers for a segment of `len` keys. The segment is split only if it is long, and also
-    /// holds more than one thread's fair part of the call's keys. Otherwise there are enough segments to give
-    /// each thread its own, which is faster.
+    /// holds more than `1 / threads` of the call's keys. Otherwise there are enough segments to give each
+    /// thread its own, which is faster.
     pub(crate) fn for_segment(len: usize, total_keys: u128, threads: usize) -> Self {
         if len >= MIN_KEYS_TO_SPLIT_SEGMENT && len as u128 * threads as u128 > total_keys {
             Self::Pool
@@ -32,7 +32,7 @@ impl SegmentWorkers {
     }
 
     /// Calls `work(first_index, part)` for parts that together cover `items`. The threads of a pool take
-    /// parts of `part_len` items, whereas a single thread takes all items as one part.
+    /// parts of `part_len` elements, whereas a single thread takes the whole slice as one part.
     pub(crate) fn for_each_part<T: Send>(
         self,
         items: &mut [T],

@@ -28,8 +28,8 @@ const MAX_SUBDIVISION_BITS: u32 = 5;
 const COUNTER_WEIGHT_BITS: u32 = 40;
 /// The number of tokens that a packed counter can take before its weight could overflow.
 const MAX_TOKENS_PER_COUNTER: usize = 1 << (COUNTER_WEIGHT_BITS - f32::MANTISSA_DIGITS);
-/// Adjacent tokens often fall into the same bucket. They use different counters, so that their additions do
-/// not depend on each other.
+/// The number of packed counters for each bucket. Adjacent tokens often fall into the same bucket. They use
+/// different counters, so that their additions do not depend on each other.
 const COUNTERS_PER_BUCKET: usize = 2;
 /// A shorter row gets no histogram. All of its tokens are in bucket 0.
 const MIN_LEN_FOR_HISTOGRAM: usize = 96;
@@ -37,7 +37,7 @@ const MIN_LEN_FOR_HISTOGRAM: usize = 96;
 /// The scratch memory for finding cutoffs in rows of one length.
 pub(crate) struct HostCutoffSearch {
     /// The bucket of each token. All weights in a bucket have the same floating-point exponent, except in the
-    /// last bucket, whose fixed-point weights are all 0.
+    /// last bucket, whose fixed-point weights are all 0, and in a row that is too short for a histogram.
     token_buckets: Vec<u16>,
     /// Each octave has 2^`subdivision_bits` buckets.
     subdivision_bits: u32,
@@ -67,6 +67,7 @@ impl HostCutoffSearch {
             if length < MIN_LEN_FOR_HISTOGRAM { 0 } else { (MAX_OCTAVES << subdivision_bits) as usize + 1 };
         let packed_counters = try_filled_vec([0; COUNTERS_PER_BUCKET], bucket_count)?;
         let histogram = try_filled_vec(TokenSums::default(), bucket_count.max(1))?;
+        // `GatherBucketOp` reads the buckets of 64 tokens at a time.
         let token_buckets = try_filled_vec(0, length.next_multiple_of(64))?;
         Ok(Self {
             token_buckets,
@@ -101,7 +102,8 @@ impl HostCutoffSearch {
             self.begin_search(SearchedTokens { row, rule: rule.sampling, needs_nonzero_weight: false });
         let count_ties_after = |sort_key: Option<u64>| {
             let Some(sort_key) = sort_key else { return 0 };
-            // A sort key has the token in its low half, and the order of its logit in its high half.
+            // A sort key has the token in its low half, and the `to_descending_key` of its logit in its high
+            // half.
             let later_tokens = sort_key as u32 as usize + 1..row.length;
             let is_tie = |&token: &usize| u64::from(to_descending_key(row.logit(token))) == sort_key >> 32;
             later_tokens.filter(is_tie).count() as u32
@@ -165,6 +167,8 @@ fn sum_tokens(tokens: &[(u64, u64)]) -> TokenSums {
 /// its weight by one ulp. A test checks this for every exponent.
 #[inline(always)]
 fn bucket_of(weight: f32, subdivision_bits: u32) -> u32 {
+    // The top bits of a float are its exponent and its leading fraction bits, so they fall by 1 from each
+    // bucket to the next.
     let [bits_of_one, weight_bits] =
         [1.0, weight].map(|weight| weight.to_bits() >> (FRACTION_BITS - subdivision_bits));
     bits_of_one.wrapping_sub(weight_bits).min(MAX_OCTAVES << subdivision_bits)
@@ -234,8 +238,8 @@ impl<K: Logit> SimdOp for BuildHistogramOp<'_, '_, K> {
             {
                 let weight_bits = significant_bits(weight);
                 *bucket = bucket_of(weight, subdivision_bits) as u16;
-                // Bit 31 says whether the token counts. The next loop moves that bit to the counter's token
-                // count.
+                // Bit 31 says whether the token takes part in the search. The next loop moves that bit to the
+                // counter's token count.
                 *term = weight_bits | u32::from(tokens.includes(logit, weight_bits)) << 31;
             }
             terms[logits.len()..].fill(0);
@@ -271,7 +275,7 @@ fn flush_counters(counters: &mut [u64], subdivision_bits: u32, histogram: &mut [
     }
 }
 
-/// Fills `bucket_tokens` with the tokens of one bucket.
+/// Fills `bucket_tokens` with those tokens of one bucket that take part in the search.
 struct GatherBucketOp<'s, 'a, K> {
     search: &'s mut HostCutoffSearch,
     tokens: SearchedTokens<'a, K>,

@@ -16,7 +16,8 @@ impl<K: Logit> HostLogitRow<'_, K> {
         dispatch(LogSoftmaxOp { row: self, best_logit, temperature, logits })
     }
 
-    /// Returns the total of the row's terms. Logits that need converting pass through `buffer`.
+    /// Returns the softmax's denominator: the sum of one exponential *term* for each logit of the row. Logits
+    /// that need converting pass through `buffer`.
     #[inline(always)]
     pub(super) fn sum_blocks(
         self,
@@ -31,7 +32,8 @@ impl<K: Logit> HostLogitRow<'_, K> {
     }
 }
 
-/// Returns the softmax of a row, computed with the instruction set `S`.
+/// Returns the [`Softmax`] for a row, with the multiply-add that suits the instruction set `S`. This reads no
+/// logits.
 #[inline(always)]
 pub(super) fn softmax_for<S: Simd>(
     best_logit: f32,
@@ -45,7 +47,8 @@ pub(super) fn softmax_for<S: Simd>(
     )
 }
 
-/// Adds the terms of any number of `logits` to `total`.
+/// Adds the exponential term of each logit to `total`. Unlike [`Softmax::accumulate`], it takes any number of
+/// logits.
 #[inline(always)]
 fn add_terms(
     softmax: Softmax<impl Fn(f32, f32, f32) -> f32 + Copy>,

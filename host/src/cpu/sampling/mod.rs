@@ -1,9 +1,8 @@
 //! The CPU's passes over a row of logits, for sampling a token, filtering logits and computing
-//! log-probabilities. None of them sorts or copies a whole row.
+//! log-probabilities. None of them sorts a whole row.
 //!
 //! [`cluster_topk_abi::sampling`] has the arithmetic, and defines the terms *weight*, *fixed-point weight*,
-//! *sort key*,
-//! *candidate*, *survivor* and *cutoff*.
+//! *sort key*, *candidate*, *survivor* and *cutoff*.
 
 mod cutoff_search;
 mod log_softmax;
@@ -26,8 +25,8 @@ use crate::logit::{Logit, convert_logits_to_f32, find_max_logit};
 use cluster_topk_abi::logits::is_above_neg_infinity;
 use cluster_topk_abi::sampling::{FilterRule, SamplingRule, WideSum};
 
-/// The number of logits that are converted to `f32` at a time. It is a multiple of 32, so that each block
-/// starts at a word of the mask.
+/// The number of logits in a *block*, which is converted to `f32` at once. It is a multiple of 32, so that
+/// each block starts at a word of the mask.
 const LOGITS_PER_BLOCK: usize = 512;
 
 /// A view of one row of logits in host memory.
@@ -62,8 +61,8 @@ impl<K: Logit> HostLogitRow<'_, K> {
         is_plain.then(|| bytemuck::cast_slice(&self.elements[..self.length]))
     }
 
-    /// Returns the masked logits of the block that begins at token `first`. If they need converting, they are
-    /// stored in `buffer`.
+    /// Returns the logits of the block that begins at token `first`, with −∞ for the tokens that the mask
+    /// excludes. If they need converting, they are stored in `buffer`.
     #[inline(always)]
     fn load_block<'b>(&'b self, first: usize, buffer: &'b mut [f32; LOGITS_PER_BLOCK]) -> &'b [f32] {
         let buffer = &mut buffer[..LOGITS_PER_BLOCK.min(self.length - first)];

@@ -115,7 +115,7 @@ struct RaceState {
     min_winning_logit: f32,
     score_threshold: f32,
     /// The smallest [race entry](SamplingRule::race_entry) so far, and the sort key of its token. The sort
-    /// key breaks the tie if two columns with the same id have the same entry.
+    /// key decides the winner if two columns with the same id have the same entry.
     best_contender: (u64, u64),
 }
 
@@ -144,8 +144,8 @@ impl RaceState {
         if !logits.iter().fold(false, |any, &logit| any | (logit >= min_winning_logit)) {
             return false;
         }
-        // The two arms look alike, but in the first the compiler knows that the origin is 0, and omits its
-        // subtraction.
+        // The two arms look alike, but in the first the compiler knows that the origin, which `bounds`
+        // subtracts from each logit, is 0, and omits that subtraction.
         match bounds.if_zero_origin() {
             Some(bounds) => any_reaches_threshold(bounds, logits, id_of, score_threshold),
             None => any_reaches_threshold(bounds, logits, id_of, score_threshold),
@@ -163,7 +163,8 @@ impl RaceState {
         id_of: impl Fn(usize) -> u32,
     ) {
         let Self { rule, race, cutoff, bounds, min_winning_logit, .. } = *self;
-        // A token is eligible if its logit is high enough to win.
+        // Here a token is eligible if its logit is at least `min_winning_logit`. The other tokens get NaN in
+        // `eligible_bounds`, which `find_max_logit` ignores.
         let eligible_mask =
             chunk_bitmask(simd, logits, |logits| logits.simd_ge(min_winning_logit).to_bitmask());
         let mut upper_bounds = [0.0; TOKENS_PER_CHUNK];
@@ -182,7 +183,7 @@ impl RaceState {
             return;
         }
         // First raise the threshold with the token that has the highest upper bound. Few contenders remain
-        // after that.
+        // after that. The `%` shows the compiler that the index is within the chunk.
         let favourite =
             mask_reaching(find_max_logit(&eligible_bounds)).trailing_zeros() % TOKENS_PER_CHUNK as u32;
         if rule.may_win(logits[favourite as usize], first + favourite, cutoff) {

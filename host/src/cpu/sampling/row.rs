@@ -7,13 +7,14 @@ use crate::error::Error;
 use crate::logit::Logit;
 use cluster_topk_abi::sampling::{SamplingRule, SurvivalCheck, WideSum};
 
-/// The minimum probability that a winner survives the filters, below which searching for the cutoff is faster
-/// than verifying. On average, a row needs 1 − ln(probability) races.
+/// If a race's winner survives the filters with a lower probability than this, searching for the cutoff is
+/// faster than verifying winners. On average, a row needs 1 − ln(probability) races.
 const MIN_SURVIVAL_CHANCE: f32 = 0.2;
 /// For a shorter row, searching for the cutoff takes less time than the fixed overhead of a race and a check.
 const MIN_LEN_TO_VERIFY: usize = 256;
 
-/// Samples a token from a row for which all logits may have to be read.
+/// Samples a token from a row whose top-k candidates are not listed, or are not enough to apply top-p. It may
+/// read all of the row's logits.
 pub(crate) struct RowSampler<'a, K> {
     pub(crate) logits: HostLogitRow<'a, K>,
     /// The sorted top-k candidates, if `k` is small. Such a row needs this sampler only if
@@ -22,7 +23,7 @@ pub(crate) struct RowSampler<'a, K> {
     /// The sort key of the token with the largest logit.
     pub(crate) best_sort_key: u64,
     pub(crate) rule: SamplingRule,
-    /// The number of candidates.
+    /// The number of candidates, which are the tokens that top-k keeps.
     pub(crate) k: u32,
     /// Whether top-p is a fraction of the weight of the whole vocabulary, instead of the weight that top-k
     /// keeps.

@@ -109,7 +109,8 @@ impl<K: Logit> SimdOp for SampleSortedOp<'_, K> {
     }
 }
 
-/// Converts between 1 and [`LANES`] items, and fills any remaining lanes by repeating the last item.
+/// Applies `convert` to `items`, which has 1 to [`LANES`] elements, and fills any remaining lanes by
+/// repeating the last one.
 #[inline(always)]
 fn convert_and_pad<T: Copy, U>(items: &[T], convert: impl Fn(T) -> U) -> [U; LANES] {
     match items.as_array::<LANES>() {

@@ -26,7 +26,8 @@ impl<K: Logit> HostLogitRow<'_, K> {
         mut find_winner: impl FnMut(u64) -> Result<u64, Error>,
     ) -> Result<Option<u64>, Error> {
         let mut winner = find_winner(u64::MAX)?;
-        // The best token always survives, so it needs no check.
+        // The best token always survives, so it needs no check. If the filters remove a winner, they also
+        // remove all tokens after it, so the race is repeated among the tokens before it.
         while winner > best_sort_key {
             let sums = dispatch(ApproximateSumsOp { row: self, check, winner });
             match check.outcome(sums, ROUNDED_ADDITIONS) {
@@ -58,8 +59,9 @@ impl<K: Logit> SimdOp for ApproximateSumsOp<'_, K> {
         let mut tokens_before = 0;
         for first in (0..row.length).step_by(LOGITS_PER_BLOCK) {
             let logits = row.load_block(first, &mut buffer);
-            // Split the block at the winner's index. Within each run, one comparison then decides whether a
-            // token precedes the winner in sort order.
+            // Split the block into two runs at the winner's index, which is the low half of its sort key.
+            // Within each run, one comparison of logits then decides whether a token precedes the winner in
+            // sort order.
             let runs = logits.split_at((winner as u32 as usize).saturating_sub(first).min(logits.len()));
             for (run, end) in [(runs.0, first + runs.0.len()), (runs.1, first + logits.len())] {
                 if run.is_empty() {

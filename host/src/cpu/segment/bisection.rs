@@ -8,7 +8,8 @@ use crate::key::RankBits;
 /// 1 ≤ `k` ≤ `ranks.len()`.
 ///
 /// Either between `k` and `k + k / 8` ranks reach the bound, or the bound is exactly the k-th rank.
-/// `has_many_ties` is true only in the second case, and only if more than `k` ranks equal the bound.
+/// `has_many_ties` is true only in the second case, and only if more than `k` ranks equal the bound. If it is
+/// false, at most `k + k / 8` ranks equal the bound.
 pub(super) fn kth_lower_bound<R: RankBits>(ranks: &[R], k: usize) -> (R, bool) {
     dispatch(BisectionOp { ranks, k })
 }
@@ -28,6 +29,7 @@ impl<R: RankBits> SimdOp for BisectionOp<'_, R> {
         let (mut min, mut max) = min_max_within(ranks, R::ZERO, R::ONES);
         let mut previous_count = None;
         while min < max {
+            // Rounding up ensures that `min = middle` makes progress.
             let middle = max - (max - min) / 2;
             let bound = R::from_u64(middle);
             let count = count_where(ranks, |rank| rank >= bound);

@@ -8,7 +8,8 @@ use crate::cpu::runtime::scratch::{IndexedCandidate, KeyOnlyCandidate, RankWithS
 use crate::cpu::runtime::workers::SegmentWorkers;
 use crate::key::Key;
 
-/// A key that has passed the bound. Candidates are ordered so that the preferred one compares as larger.
+/// A key that has passed the bound. Candidates are ordered so that the one to select first compares as
+/// larger: by rank, and then by the tie-break if they have an index.
 pub(crate) trait SegmentCandidate<R: RankWithScratch>: Copy + Ord + Send + Sync {
     fn new(rules: SelectionRules, rank: R, index: usize) -> Self;
     fn rank(self) -> R;
@@ -32,7 +33,8 @@ pub(crate) const fn max_sorted_candidates(k: usize) -> usize {
     k + k / 4
 }
 
-/// Writes the `k` best candidates to the output row. There must be at least `k` candidates.
+/// Writes the `k` best candidates to the output row, sorted only if `rules.sorts_by_key` is set. There must
+/// be at least `k` candidates.
 pub(super) fn write_best<K: Key<Ordered: RankWithScratch>, W: SegmentCandidate<K::Ordered>>(
     candidates: &mut Vec<W>,
     k: usize,
@@ -107,6 +109,7 @@ impl<R: RankWithScratch> SegmentCandidate<R> for IndexedCandidate<R> {
         writer: &mut RowWriter<'_, '_, K>,
     ) {
         let index = R::unpack_index(self.0);
+        // `new` inverts the index for `First`, and `prepare_output_order` inverts it for `Last`.
         let is_inverted = rules.sorts_by_key || rules.ties == PreferredTies::First;
         writer.write_item(slot, (if is_inverted { !index } else { index }) as usize);
     }

@@ -11,7 +11,8 @@ use cluster_topk_abi::key_order::KeyBits;
 /// The maximum length of a segment. Each key needs one bit of a `u64`.
 const MAX_LEN: usize = 64;
 
-/// Writes the `k` best items, best first. If this method does not apply, it writes nothing and returns false.
+/// Writes the min(`k`, `ranks.len()`) best items, best first. The segment must not be empty. If this method
+/// does not apply, it writes nothing and returns false.
 #[inline]
 pub(super) fn select<K: Key>(
     ranks: SegmentRanks<'_, K>,
@@ -58,10 +59,12 @@ impl<K: Key, const KEYS: usize> SimdOp for CountingSelectOp<'_, '_, '_, K, KEYS>
             for index in 0..KEYS {
                 better_counts[index] += u32::from(other > all_ranks[index]);
             }
-            // This barrier makes LLVM update the counts of all keys as vectors. Without it, LLVM sums the
-            // comparisons of one key at a time.
+            // This optimisation barrier makes LLVM update the counts of all keys as vectors. Without it, LLVM
+            // sums the comparisons of one key at a time.
             core::hint::black_box(());
         }
+        // `selected` has a bit for each key that has fewer than k better keys. With ties, there can be more
+        // than k such keys. The counts are padded because `bitmask` needs a multiple of 16.
         let mut padded_counts = [0; MAX_LEN];
         padded_counts[..KEYS].copy_from_slice(&better_counts);
         let mut selected = !RankPredicate::AtLeast(k.min(len) as u32).bitmask(simd, &padded_counts)
@@ -75,6 +78,7 @@ impl<K: Key, const KEYS: usize> SimdOp for CountingSelectOp<'_, '_, '_, K, KEYS>
                 PreferredTies::Last => selected.ilog2(),
             };
             selected ^= 1 << index;
+            // The `%` changes nothing, but removes the bounds check.
             let first_slot = better_counts[index as usize % KEYS];
             let slot = first_slot + (used_slots >> first_slot).trailing_ones();
             if (slot as usize) < k {

@@ -7,8 +7,7 @@
 //! make up so much of the segment that a second pass over all keys is faster.
 //!
 //! The segment is viewed as a matrix with [`lane_count`] keys per row, and `group_size` consecutive rows form
-//! a
-//! *chunk*. Each column of a chunk is one group, so the delegates are lane-wise maxima of vectors. The rows
+//! a *chunk*. Each column of a chunk is one group, so the delegates are lane-wise maxima of vectors. The rows
 //! after the last full chunk form a *partial chunk*, and each key after the last full row is its own
 //! delegate.
 
@@ -33,7 +32,8 @@ pub(crate) const fn lane_count<R: RankBits>() -> usize {
 /// With smaller groups, delegates cost more than they save, and a sample is the better way to find a bound.
 const MIN_GROUP_SIZE: usize = 8;
 
-/// From this segment size on, a sample and one pass take less time than delegates and a second pass.
+/// From this segment size on, a sample and one pass take less time than delegates, if those would need a
+/// [second pass](is_second_pass_faster).
 const MIN_BYTES_FOR_KEY_SAMPLE: usize = 64 << 10;
 
 /// Returns the number of keys per group, or `None` if a [sample](super::key_sample) is faster than delegates.
@@ -127,6 +127,7 @@ pub(crate) fn collect<K: Key>(
     }
 }
 
+/// Implements [`collect`], with [`lane_count`] as the constant `W`.
 fn collect_with_lanes<K: Key, const W: usize>(
     ranks: SegmentRanks<'_, K>,
     group_size: usize,
@@ -178,7 +179,8 @@ impl<K: Key, const W: usize> SimdOp for GroupMaximaOp<'_, K, W> {
                 for lane in 0..W {
                     largest[lane] = largest[lane].vectorizable_max(row_ranks[lane]);
                 }
-                // This barrier stops LLVM from vectorising across rows, which would load the keys one by one.
+                // This optimisation barrier stops LLVM from vectorising across rows, which would load the
+                // keys one by one.
                 core::hint::black_box(());
             }
             out.copy_from_slice(&largest);
@@ -247,7 +249,8 @@ impl<K: Key<Ordered: RankWithScratch>, W: SegmentCandidate<K::Ordered>> SimdOp f
     }
 }
 
-/// Calls `found` with the index of each of the `needed` most preferred keys whose rank equals `bound`.
+/// Calls `found` with the indices of up to `needed` keys whose rank equals `bound`, starting at the end of
+/// the segment that `ties` prefers. `delegates` must come from [`collect`].
 pub(crate) fn for_each_tie<K: Key<Ordered: RankWithScratch>>(
     ranks: SegmentRanks<'_, K>,
     group_size: usize,

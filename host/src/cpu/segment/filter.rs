@@ -12,7 +12,8 @@ use crate::key::Key;
 use core::ops::Range;
 use core::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-/// The number of keys that are tested before the ones that passed are appended to the candidates.
+/// The number of keys in a *tile*. A whole tile is tested before its passing keys are appended to the
+/// candidates.
 const KEYS_PER_TILE: usize = 16 * KEYS_PER_BLOCK;
 
 /// Appends every key whose rank is above `bound` to `out`. It may stop early once it has found more than

@@ -22,7 +22,8 @@ const MAX_K: usize = 16;
 /// The capacity of the array of candidates. The method gives up if more keys pass the bound.
 const MAX_CANDIDATES: usize = 64;
 
-/// Writes the `k` best items, best first. If this method does not apply, it writes nothing and returns false.
+/// Writes the `k` best items, best first. If this method does not apply, or too many keys pass the bound, it
+/// writes nothing and returns false.
 #[inline]
 pub(super) fn select<K: Key<Ordered: RankWithScratch>>(
     ranks: SegmentRanks<'_, K>,
@@ -56,13 +57,14 @@ impl<K: Key<Ordered: RankWithScratch>> SimdOp for GroupMaximaSelectOp<'_, '_, '_
         let Self { ranks, k, rules, writer } = self;
         let maxima = group_maxima(simd, ranks);
         let bound = kth_largest(&maxima, k);
-        // If several maxima equal the bound, many keys may equal it too. In that case only the keys above the
-        // bound are candidates, and ties fill the remaining slots afterwards. The search for candidates
-        // begins at `start`.
+        // If more than k maxima reach the bound, several equal it, and many keys may equal it too. In that
+        // case only the keys above the bound are candidates, and ties fill the remaining slots afterwards.
+        // The search for candidates begins at `start`.
         let has_ties = bisection::count_where(&maxima, |rank| rank >= bound) > k;
         let (min_rank, mut start) = if !has_ties {
             (bound, 0)
         } else if bound == K::Ordered::ONES {
+            // No rank can be above the bound, so skip the search.
             (bound, ranks.len())
         } else {
             // If no maximum is above the bound, only the last keys, which belong to no group, can be above

@@ -2,8 +2,8 @@
 //! large k.
 //!
 //! The sample is taken at fixed positions, so some inputs mislead it. The caller therefore counts the keys
-//! that pass the bound, and asks for a lower bound if there are too few. A bad estimate costs time, but does
-//! not change the result.
+//! that pass the bound, and asks again with a wider safety margin if there are too few. A bad estimate costs
+//! time, but does not change the result.
 
 use super::{bisection, delegates};
 use crate::cpu::io::eligible::allowed::AllowedKeys;
@@ -12,8 +12,8 @@ use crate::key::{Key, RankBits};
 use cluster_topk_abi::key_order::KeyBits;
 use core::ops::Range;
 
-/// The minimum number of positions at which a sample is taken. Each position contributes a run of adjacent
-/// keys.
+/// The minimum number of *points*, the positions at which a sample is taken. Each point contributes a run of
+/// adjacent keys.
 const MIN_SAMPLE_POINTS: usize = 64;
 
 /// Returns the maximum size of the sample for a segment of `len` keys, which is about len^(3/4) / 2. That
@@ -23,8 +23,8 @@ pub(crate) fn max_size(len: usize) -> usize {
     (root * root.isqrt() / 2).max(MIN_SAMPLE_POINTS)
 }
 
-/// Returns a rank that at least `k` keys of the segment probably exceed, or `None` if the sample has no rank
-/// that low.
+/// Returns a rank that at least `k` keys of the segment probably reach, or `None` if `k` and the safety
+/// margin together cover the whole sample.
 ///
 /// Each increment of `slack` doubles the safety margin, which lowers the bound. `sample` is scratch memory.
 pub(super) fn estimate_bound<K: Key>(
@@ -71,7 +71,8 @@ pub(super) fn estimate_interval<K: Key>(
 fn bound_from_sample<R: RankBits>(sample: &[R], len: usize, k: usize, slack: u32) -> Option<R> {
     let expected = (k as u64 * sample.len() as u64 / len as u64) as usize;
     // `expected` is the mean number of sampled keys among the k best. For independent keys, the standard
-    // deviation of that number is at most the square root of the mean.
+    // deviation of that number is at most the square root of the mean. With a `slack` of 0, the margin is 2.5
+    // times that root, plus 2.
     let with_margin = expected + ((5 * expected.isqrt() / 2 + 2) << slack.min(16));
     (with_margin < sample.len()).then(|| bisection::kth_lower_bound(sample, with_margin + 1).0)
 }
@@ -92,7 +93,7 @@ fn take_sample<K: Key, I: Iterator<Item = K::Ordered>>(
     let points = size / run_len;
     let size = points * run_len;
     // Multiples of the golden ratio are evenly spread, and do not align with any period that the keys may
-    // have.
+    // have. The constant is 2^32 divided by that ratio, so `fraction` is in units of 2^−32.
     let starts = (0..points as u32).map(|i| {
         let fraction = i.wrapping_mul(0x9E37_79B9);
         ((u64::from(fraction) * (len - run_len + 1) as u64) >> 32) as usize

@@ -2,7 +2,7 @@
 //!
 //! A [`key_sample`] gives an interval of ranks that probably contains the k-th key. One pass counts the keys
 //! above the interval and collects those within it, and the k-th key is then selected from the collected
-//! keys.
+//! keys. A second pass finds its index.
 
 use super::key_sample;
 use super::select::max_candidates;
@@ -21,7 +21,8 @@ pub(crate) fn is_faster_than_selection(len: usize, k: usize) -> bool {
 }
 
 /// Returns the k-th best allowed key, exactly as a full selection would report it, and the number of allowed
-/// keys with its rank. Returns `None` if the sample is misleading, or if fewer than `k` keys are allowed.
+/// keys with its rank. Returns `None` if the estimated interval misses the k-th key or holds too many keys,
+/// or if fewer than `k` keys are allowed.
 pub(crate) fn find<K: Key<Ordered: RankWithScratch>>(
     allowed: AllowedKeys<'_, K>,
     k: usize,
@@ -72,9 +73,9 @@ impl<K: Key<Ordered: RankWithScratch>> SimdOp for FindKthOp<'_, K> {
         let rank = *ranks_in_interval.select_nth_unstable(ascending_position).1;
         better_count += ranks_in_interval.iter().filter(|&&other| other > rank).count();
         let tie_count = ranks_in_interval.iter().filter(|&&other| other == rank).count() as u32;
-        // Tied keys can differ in their sign, so it matters which one is reported: the selected tie with the
-        // smallest index. If ties go to the larger index, that is the last of the selected ties in a backward
-        // search.
+        // Tied keys can differ in their bits, such as −0 and +0, so it matters which one is reported: the
+        // selected tie with the smallest index. If ties go to the larger index, that is the last of the
+        // selected ties in a backward search.
         let mut remaining_ties = if ties == PreferredTies::First { 1 } else { k - better_count };
         for block in (0..allowed.block_count()).map(|step| ties.position_at_step(step, allowed.block_count()))
         {

@@ -6,7 +6,7 @@
 //! | a short segment, mostly with a small k | [`repeated_max`], [`counting`] or [`group_maxima`], which need no scratch memory |
 //! | a segment that is already sorted | [`monotone`] |
 //! | any other segment | find a lower bound on the k-th rank, and select among the few candidates that pass it. The bound comes from [`delegates`] for a small k, and from a [`key_sample`] for a large k |
-//! | a long segment with a mask, or with too many candidates | [`streamed`] |
+//! | a long segment with an option such as a mask, or with too many candidates | [`streamed`] |
 //! | a large k, if only the k-th key is output | [`kth`] |
 
 mod bisection;

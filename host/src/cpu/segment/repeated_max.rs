@@ -18,8 +18,8 @@ const MAX_BLOCKS: usize = 4;
 /// The maximum number of keys that the `k` passes may visit in total.
 const MAX_VISITED_KEYS: usize = 512;
 
-/// Writes the `k` best items, best first. Returns false if this method does not apply. The row may then be
-/// partly written, and the caller must overwrite it.
+/// Writes the `k` best items, best first. Returns false if this method does not apply, or if one of those
+/// items has rank zero. The row may then be partly written, and the caller must overwrite it.
 #[inline]
 pub(super) fn select<K: Key<Ordered: RankWithScratch>>(
     ranks: SegmentRanks<'_, K>,
@@ -72,6 +72,8 @@ impl<K: Key<Ordered: RankWithScratch>, const KEYS: usize> SimdOp for RepeatedMax
             for (block_index, block) in remaining.as_chunks::<KEYS_PER_BLOCK>().0.iter().enumerate() {
                 let equal = RankPredicate::Equal(best).bitmask(simd, block);
                 let low = equal.trailing_zeros() as usize;
+                // The `| 1` keeps `ilog2` from panicking for a block without a match, whose result is
+                // ignored.
                 let high = (equal | 1).ilog2() as usize;
                 first = first.min(select_unpredictable(equal != 0, block_index * KEYS_PER_BLOCK + low, KEYS));
                 last = select_unpredictable(equal != 0, block_index * KEYS_PER_BLOCK + high, last);

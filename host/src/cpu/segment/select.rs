@@ -38,12 +38,13 @@ enum GatherOutcome {
     /// Fewer than k keys passed, so the bound was above the k-th rank.
     TooFew,
     Enough,
-    /// More than [`max_candidates`] keys passed.
+    /// More than [`max_candidates`] keys passed, or there is no bound and the segment has more keys than
+    /// that.
     TooMany,
 }
 
-/// Returns the limit on the number of candidates, unless the bound comes from delegates. A bound from a
-/// sample exceeds this limit only if the sample is misleading.
+/// Returns the number of candidates above which a selection falls back to [`streamed`]. With a bound from a
+/// sample, that happens only if the sample is misleading. The limit does not apply to a bound from delegates.
 pub(crate) const fn max_candidates(k: usize) -> usize {
     k.saturating_mul(2).saturating_add(1 << 16)
 }
@@ -112,6 +113,8 @@ pub(crate) fn select_with_scratch<K: Key<Ordered: RankWithScratch>>(
     K::Ordered::with_scratch(|scratch| select_using_bound(scratch, ranks, k, rules, workers, writer));
 }
 
+/// Runs the general method, and retries with a lower estimate until enough keys pass. A segment that is
+/// already sorted may need no bound, and one with too many candidates goes to [`streamed`].
 fn select_using_bound<K: Key<Ordered: RankWithScratch>>(
     scratch: &mut SelectionScratch<K::Ordered>,
     ranks: SegmentRanks<'_, K>,
@@ -129,7 +132,8 @@ fn select_using_bound<K: Key<Ordered: RankWithScratch>>(
         && let Some(direction) = SortDirection::detect(ranks)
     {
         if direction == SortDirection::Ascending && writer.can_write_from_ranks(ranks.rank(len - k)) {
-            // Equal keys have identical bits here, so reversing their order changes nothing.
+            // No indices are written and equal keys have identical bits here, so reversing their order
+            // changes nothing.
             return writer.write_range_reversed(len - k..len);
         }
         let mut slot = 0;

@@ -1,8 +1,9 @@
 //! Sorts a segment's candidates, best first.
 //!
-//! A radix sort orders the candidates by a *prefix* of at most 32 bits. For ranks of up to 32 bits, the
-//! prefix covers the whole rank. For *wide* (64-bit) ranks, it covers only a part. Items with equal prefixes
-//! are then sorted by comparison, which is faster than further radix passes.
+//! Short lists are sorted by comparison. Otherwise, a radix sort usually orders the candidates by a *prefix*
+//! of at most 32 bits. For ranks of up to 32 bits, the prefix covers the whole rank. For *wide* (64-bit)
+//! ranks, it covers only a part. Items with equal prefixes are then sorted by comparison, which is faster
+//! than further radix passes.
 
 use super::candidate::SegmentCandidate;
 use crate::cpu::runtime::parallel;
@@ -41,13 +42,14 @@ pub(crate) fn sort_descending<R: RankWithScratch, W: SegmentCandidate<R>>(
     } else if is_wide {
         sort_wide_ranks(items);
     } else {
+        // The radix sort is ascending, so inverting the rank puts the best first.
         sort_by_prefix(items, |item| item.rank() ^ R::ONES);
     }
 }
 
-/// Sorts a long list of wide ranks. It partitions the list into parts for the radix sort, unless a sample
-/// shows ties or a trend. Partitioning would destroy that existing order, from which a comparison sort
-/// benefits.
+/// Sorts a long list of wide ranks. It partitions the list into parts for the radix sort, unless a sample has
+/// equal ranks, or is already sorted in either direction. Partitioning would destroy that existing order,
+/// from which a comparison sort benefits.
 fn sort_long_list<R: RankWithScratch, W: SegmentCandidate<R>>(items: &mut [W], workers: SegmentWorkers) {
     let sort_part: fn(&mut [W]) = |part| sort_descending(part, SegmentWorkers::CallingThread);
     let sample = sample_items(items);
@@ -69,7 +71,7 @@ fn sort_long_list<R: RankWithScratch, W: SegmentCandidate<R>>(items: &mut [W], w
 }
 
 /// Sorts items with wide ranks. The prefix is the distance of a rank from the best rank, shifted right until
-/// the largest distance fits.
+/// the largest distance fits in 24 or 32 bits.
 fn sort_wide_ranks<R: RankWithScratch, W: SegmentCandidate<R>>(items: &mut [W]) {
     let ranks = items.iter().map(|item| item.rank().to_u64());
     let (worst, best) = ranks.fold((u64::MAX, 0), |(worst, best), rank| (worst.min(rank), best.max(rank)));
@@ -91,8 +93,8 @@ fn sample_items<W: Copy>(items: &[W]) -> [W; 16] {
     core::array::from_fn(|i| items[i * (items.len() / 16) + i % 8])
 }
 
-/// Yields a flag for each pair of sampled items that have the same `key`. The flag is true if the better item
-/// comes first.
+/// Yields a flag for each pair of sampled items for which the function `key` returns the same value. The flag
+/// is true if the better item comes first.
 fn tied_pairs_in_order<W: Ord, K: Eq>(sample: [W; 16], key: impl Fn(&W) -> K) -> impl Iterator<Item = bool> {
     let keys = sample.each_ref().map(key);
     let pairs = (0..16).flat_map(|b| (0..b).map(move |a| (a, b)));

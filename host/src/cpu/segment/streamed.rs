@@ -28,7 +28,7 @@ const fn candidate_capacity(k: usize) -> usize {
     k.saturating_mul(2).saturating_add(4 * CANDIDATES_PER_FLUSH)
 }
 
-/// Returns the combined size of the sample and the candidates.
+/// Returns the combined size in bytes of the sample and the candidates.
 pub(crate) fn scratch_bytes<R: RankBits>(len: usize, k: usize) -> u64 {
     let candidates = candidate_capacity(k).min(len) as u64 * size_of::<R::Packed>() as u64;
     (key_sample::max_size(len).min(MAX_SAMPLE_SIZE) * size_of::<R>()) as u64 + candidates
@@ -88,7 +88,8 @@ struct SharedCandidates<'c, R: RankBits> {
 }
 
 /// Adds a thread's candidates to the shared buffer, first pruning the buffer to the k best if they would not
-/// fit. Returns the candidate that any further candidates must beat.
+/// fit. Returns the candidate that any further candidates must beat, or `None` if the buffer has never been
+/// pruned.
 #[inline(never)]
 fn flush_candidates<R: RankBits>(
     shared: &Mutex<SharedCandidates<'_, R>>,
@@ -129,7 +130,8 @@ impl<K: Key<Ordered: RankWithScratch>> SimdOp for StreamedPassOp<'_, '_, K> {
             }
             if let Some(kth) = kth {
                 // Keys that tie with `kth` can be skipped only if they would lose the tie-break. They can
-                // still win it if `kth` was found by a thread that is further along in the segment.
+                // still win it if `kth` was found by a thread whose blocks are further from the preferred end
+                // of the segment.
                 let next_block_start =
                     rules.ties.position_at_step(block_steps.start, allowed.block_count()) * KEYS_PER_BLOCK;
                 let most_preferred_index = if rules.ties == PreferredTies::First {

@@ -58,7 +58,8 @@ impl<K: Logit, I: Index> LogSoftmaxTopK<'_, '_, K, I, HostMemory> {
         let [rows, length] = self.validate_on_host()?;
         let Self { input, k, temperature, log_probabilities, indices, log_sum_exps, .. } = self;
         let cpu = engine.cpu_engine();
-        // A single thread takes all rows at once, so that a few rows still make a batch.
+        // A single thread takes all rows at once, so that even a few short rows can be processed together as
+        // one batch.
         let task_count = if cpu.is_parallel_for((rows * length) as u64) { 4 * cpu.threads() } else { 1 };
         let rows_per_task = rows.div_ceil(task_count).max(1);
         // Allocate first, because nothing may fail after the selection has written the caller's indices.
