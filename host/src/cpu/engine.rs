@@ -41,23 +41,23 @@ impl Cpu {
         total_keys >= MIN_KEYS_PER_TASK && self.threads() > 1
     }
 
-    /// Calls `work(first_index, part)` for parts that together cover `items`.
+    /// Calls `work(first_index, part)` for parts that together cover `elements`.
     ///
     /// `total_keys` is the number of keys that all of this work processes. If it justifies several threads,
-    /// they take parts of `part_len` items. Otherwise the calling thread takes all items as one part.
+    /// they take parts of `part_len` elements. Otherwise the calling thread takes all elements as one part.
     pub(crate) fn for_each_part<T: Send>(
         &self,
-        items: &mut [T],
+        elements: &mut [T],
         total_keys: u64,
         part_len: usize,
         work: impl Fn(usize, &mut [T]) + Send + Sync,
     ) {
-        if items.len() > part_len && self.is_parallel_for(total_keys) {
+        if elements.len() > part_len && self.is_parallel_for(total_keys) {
             self.pool.install(|| {
-                for_each_chunk(items, part_len, |part_index, part| work(part_index * part_len, part))
+                for_each_chunk(elements, part_len, |part_index, part| work(part_index * part_len, part))
             });
         } else {
-            work(0, items);
+            work(0, elements);
         }
     }
 }

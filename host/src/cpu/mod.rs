@@ -1,7 +1,7 @@
 //! The CPU engine, which supports every contract and runs on worker threads.
 //!
 //! The engine is deterministic whatever the request says. A weaker contract only saves the final sort. Each
-//! module imports only from the rows below its own.
+//! module imports only from modules that are further down in this table.
 //!
 //! | module | subject |
 //! | --- | --- |
@@ -34,6 +34,7 @@
 //! | ties | the keys that equal the k-th best key. [`PreferredTies`](rules::PreferredTies) says which are selected |
 //! | block | [64 consecutive keys](ranks::KEYS_PER_BLOCK), which are tested together and yield a 64-bit mask |
 //! | slot | the position of an item in its output row |
+//! | task | a range of consecutive segments that one thread takes at a time |
 //! | payload | the indices or the values that are output along with the keys |
 //! | interior | a segment without the first and last keys that an option always selects |
 //! | allowed keys | the keys of the interior that are neither masked nor skipped for being −∞ |

@@ -16,12 +16,12 @@ pub(super) const PREFETCH_DISTANCE_BYTES: usize = 4096;
 /// The mapping between keys and ranks, for one key type, direction and order of NaNs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RankOrder<R> {
-    /// The bits that are flipped as the last step: all bits if the smallest keys are the best, XORed with the
-    /// sign bit for signed integers that are stored as unsigned ones. By then −0.0 has been merged with +0.0,
-    /// so the two zeros tie in either direction.
+    /// The bits that are flipped as the last step: all bits if the smallest keys are the best, and otherwise
+    /// none. The mask's sign bit is inverted for signed integers that are stored as unsigned ones. Before
+    /// that step, −0.0 has been merged with +0.0, so the two zeros tie in either direction.
     flip_mask: R,
-    /// Added to a float's offset-binary form, so that the NaNs of one sign wrap around to the other end of
-    /// the range.
+    /// Added to a float's [offset-binary](Self::rank) form, so that the NaNs of one sign wrap around to the
+    /// other end of the range.
     nan_offset: R,
 }
 
@@ -121,7 +121,9 @@ const fn is_float<K: Key>() -> bool {
     const { matches!(K::TYPE.kind(), KeyKind::Float) }
 }
 
-/// A view of one segment's contiguous keys, which computes their ranks as they are read.
+/// A view of one segment's contiguous keys, which computes their ranks as they are read. It is usually
+/// created over the rest of the buffer, and ends with the segment only once it has been
+/// [truncated](Self::truncated).
 #[derive(Clone, Copy)]
 pub(super) struct SegmentRanks<'a, K: Key> {
     pub(super) keys: &'a [K],

@@ -19,9 +19,9 @@ struct BatchItems<'b> {
     stride: usize,
     /// `indices[slot][lane]` is the index of an item. The slice has as many slots as the largest of `counts`.
     indices: &'b [PerSegment<u16>],
-    /// The number of items of each segment.
+    /// The number of slots to write for each segment: its items, plus the padding for `write_padded`.
     counts: PerSegment<u8>,
-    /// Whether there are [`SEGMENTS_PER_BATCH`] segments, and each has an item in every slot of `indices`.
+    /// Whether there are [`SEGMENTS_PER_BATCH`] segments, and every slot of `indices` is written for each.
     is_full: bool,
 }
 
@@ -42,8 +42,7 @@ fn mark_absent(counts: PerSegment<u8>, indices: &mut [PerSegment<u16>]) {
 }
 
 /// Sorts each segment's items by ascending index. All segments are sorted at once, by Batcher's merge
-/// exchange (Knuth,
-/// *The Art of Computer Programming*, vol. 3, Algorithm 5.2.2M).
+/// exchange (Knuth, *The Art of Computer Programming*, vol. 3, Algorithm 5.2.2M).
 #[inline(never)]
 pub(crate) fn sort_by_index(counts: PerSegment<u8>, indices: &mut BatchIndices) {
     let indices = &mut indices[..counts.into_iter().fold(0, u8::max).into()];
@@ -87,7 +86,7 @@ impl<K: Key> OutputBuffers<'_, K> {
         let are_rows_full =
             has_equal_counts && padding.as_ref().is_some_and(|padding| padding.padded_len == max_count);
         // Writing the padding along with the items gives all rows the same length, which avoids branches.
-        // Long padding is faster to fill separately.
+        // Padding that is much longer than the items is faster to fill separately.
         let padding = padding.filter(|&RowPadding { padded_len, .. }| {
             let is_short = max_count > 0 && (max_count..=MAX_K.min(2 * max_count + 4)).contains(&padded_len);
             is_short && !are_rows_full && !matches!(self.payload, RowPayload::Values { .. })

@@ -1,5 +1,5 @@
-//! Selects from short segments in batches of 16. The segments are independent, so their steps can share SIMD
-//! vectors or overlap in the processor's pipeline.
+//! Selects from short segments in batches of up to 16. The segments are independent, so their steps can share
+//! SIMD vectors or overlap in the processor's pipeline.
 //!
 //! A segment's number within its batch is its *lane*. Every method compares keys by [rank](super#ranks), an
 //! integer that is larger for a better key. It produces [`BatchIndices`] in *selection order*: best key
@@ -45,9 +45,9 @@ impl BatchMethod {
         if len <= MAX_TRANSPOSED_LEN {
             return Some(Self::Transposed);
         }
-        // Above `max_k`, a tournament gains little, and is slower if keys tie. Every segment of a batch takes
-        // as many rounds as the segment with the most items, so the limit is highest if all have the same
-        // length and `k`.
+        // For a `k` above this limit, a tournament gains little over selecting from one segment at a time,
+        // and is slower if many keys are equal. It extracts as many keys from every segment of a batch as the
+        // segment with the most items needs, so the limit is highest if all have the same length and `k`.
         let max_k = match (len, size_of::<K>()) {
             (_, ..=4) if shape.is_uniform() => (len / 2).clamp(64, MAX_K),
             (..=256, _) => 64,
@@ -77,7 +77,8 @@ impl<R: RankWithScratch> BatchSelector<R> {
         Self { transposed, packed: PackedSelector::default(), indices: [[0; SEGMENTS_PER_BATCH]; MAX_K] }
     }
 
-    /// Selects from `batch`, and returns the indices of each segment's items in [selection order](self).
+    /// Selects from `batch`, and returns the indices of each segment's items in [selection order](self). The
+    /// slots after a segment's last item hold arbitrary values.
     #[inline(always)]
     pub(super) fn select<K: Key<Ordered = R>>(
         &mut self,

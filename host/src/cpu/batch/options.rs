@@ -63,7 +63,8 @@ impl<K: Key<Ordered: RankWithScratch>> BatchOptions<'_, '_, K> {
     /// Returns the batch to select from, with the options applied. If the keys have to be copied, the copy is
     /// in `memory`.
     ///
-    /// `searched` is a cache from the previous batch. It is recomputed only if `has_new_segments` is set.
+    /// `searched` keeps the interiors' locations from the previous batch. They are recomputed only if
+    /// `has_new_segments` is set.
     #[inline(always)]
     pub(crate) fn prepare_batch<'s>(
         &'s self,
@@ -96,8 +97,8 @@ impl<K: Key<Ordered: RankWithScratch>> BatchOptions<'_, '_, K> {
     }
 
     /// Converts the `indices` that were selected from the batch `searched` into the items of the input batch,
-    /// and returns each segment's item count. The caller still has to sort them by index, if the call asks
-    /// for that.
+    /// and returns each segment's item count. The items are then in output order, except that the caller has
+    /// to sort them by index if the call asks for that.
     ///
     /// It also writes the k-th keys, starting at element `first_row` of `kth`.
     #[inline(always)]
@@ -114,6 +115,7 @@ impl<K: Key<Ordered: RankWithScratch>> BatchOptions<'_, '_, K> {
             let (worst, keys) = (self.worst_key_bits, cast_slice::<K, K::Ordered>(searched.keys));
             // Excluded keys can be among a segment's items only if its last item is the worst key.
             for (lane, segment) in (0..SEGMENTS_PER_BATCH).zip(searched.segments) {
+                // For a segment without items, the subtraction wraps and `get` returns `None`.
                 if let Some(last) = indices.get(usize::from(counts[lane]).wrapping_sub(1))
                     && keys[segment.start + usize::from(last[lane])] == worst
                 {
@@ -212,7 +214,8 @@ impl<K: Key<Ordered: RankWithScratch>> BatchOptions<'_, '_, K> {
                 };
                 *out = key(position);
                 // Tied keys can differ in their sign if they are magnitudes or zeros. In that case, write the
-                // selected tie with the smallest index.
+                // selected tie with the smallest index. The shifted mask covers all bits but the sign, so it
+                // tests for ±0.
                 if has_magnitudes || cast::<K, K::Ordered>(*out).to_u64() & K::TYPE.width().mask() >> 1 == 0 {
                     *out = key(position.min(indices[first_tied_slot(lane, position)][lane]));
                 }
@@ -252,8 +255,8 @@ impl<K: Key<Ordered: RankWithScratch>> BatchOptions<'_, '_, K> {
     }
 
     /// Drops those items of a segment that equal the worst key, because they may be stand-ins for excluded
-    /// keys. It refills their slots with allowed keys that really have that rank, and returns the new item
-    /// count.
+    /// keys. Unless the call skips the worst key, it refills their slots with allowed keys that really have
+    /// that rank. Returns the new item count.
     #[inline(never)]
     fn remove_excluded_items(&self, searched: &Batch<'_, K>, lane: usize, indices: &mut BatchIndices) -> u8 {
         let segment = &searched.segments[lane];

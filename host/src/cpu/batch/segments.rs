@@ -9,7 +9,8 @@ use crate::key::Key;
 use crate::validate::HostSegment;
 use cluster_topk_abi::key_order::KeyBits;
 
-/// The number of segments in a full batch. A task's last batch may have fewer.
+/// The number of segments in a full batch. The last batch of a task, or of the segments that are gathered
+/// together, may have fewer.
 pub(crate) const SEGMENTS_PER_BATCH: usize = 16;
 /// The maximum number of items per segment.
 pub(super) const MAX_K: usize = 128;
@@ -33,7 +34,8 @@ pub(crate) struct BatchShape {
     pub(crate) item_counts: PerSegment<u8>,
     /// The largest of `item_counts`.
     pub(super) max_items: usize,
-    /// The distance between the starts of consecutive segments, if they are evenly spaced.
+    /// The distance between the starts of consecutive segments, if there are at least two and they are evenly
+    /// spaced.
     pub(super) pitch: Option<usize>,
 }
 
@@ -93,7 +95,8 @@ impl<'b, K: Key<Ordered: RankWithScratch>> Batch<'b, K> {
     /// Returns the keys to prefetch while selecting from `part`, which is a subrange of the batch's segments.
     /// The result begins after the last of those segments, and has as many keys as they have in total.
     ///
-    /// It is empty if there is a large gap between the batch's first two segments, because mostly padding
+    /// It is empty if the batch uses no prefetcher or has only one segment. It is also empty if the gap
+    /// between the first two segments exceeds a quarter of the first one's length, because many unused keys
     /// would then be prefetched.
     #[inline(always)]
     pub(super) fn upcoming_keys(self, part: &[HostSegment]) -> &'b [K] {

@@ -14,8 +14,9 @@ const MIN_K_FOR_SORTED_CHECK: usize = 12;
 const MIN_K_FOR_DESCENDING_CHECK: usize = 4;
 
 impl<K: Key<Ordered: RankWithScratch>> Batch<'_, K> {
-    /// Fills `indices` and returns true if all segments are sorted. For a very small `k`, it returns false
-    /// without testing.
+    /// Fills `indices` and returns true if it finds that all segments are sorted. Below
+    /// [`MIN_K_FOR_SORTED_CHECK`] it recognises only descending segments whose ties go to the smaller index,
+    /// and below [`MIN_K_FOR_DESCENDING_CHECK`] it tests nothing.
     #[inline(always)]
     pub(super) fn select_if_sorted(self, indices: &mut [PerSegment<u16>]) -> bool {
         match indices.len() {
@@ -44,8 +45,8 @@ impl<K: Key<Ordered: RankWithScratch>> Batch<'_, K> {
         }
         if self.ties == PreferredTies::Last {
             // `SortDirection::select` lists equal keys in ascending index order, but selection order is
-            // descending here. All methods must agree on that order, because unsorted output keeps it and
-            // sorted output reverses it.
+            // descending here. All methods must agree on that order, because the caller keeps it for unsorted
+            // output, and reverses each run of equal keys for output that is sorted by key.
             self.reverse_ties(self.shape.item_counts, indices);
         }
         true

@@ -21,15 +21,15 @@ pub(super) const MAX_LEN: usize = 4096;
 /// The maximum total size of the leaves in a [`TournamentTrees`]. A larger batch is processed in several
 /// parts.
 const MAX_LEAF_BYTES: usize = 32 << 10;
-/// The limit for each of the two prefetch steps of a round. With more, the round would stall waiting for
-/// memory.
+/// A round prefetches twice, and each time at most this many bytes. With more, the round would stall waiting
+/// for memory.
 const MAX_PREFETCH_BYTES_PER_STEP: usize = 64 * CACHE_LINE_BYTES;
 
 /// Fills `indices[slot][lane]` with the indices of each segment's best keys, in [selection order](super). No
 /// segment may be longer than [`MAX_LEN`].
 ///
-/// Returns the number of valid slots of each segment. Keys of rank zero are never found, so the caller must
-/// add them with [`Batch::complete_with_zero_ranks`].
+/// Returns the number of valid slots of each segment, which can exceed that segment's own `k`. Keys of rank
+/// zero are never found, so the caller must add them with [`Batch::complete_with_zero_ranks`].
 #[inline(always)]
 pub(super) fn select<K: Key<Ordered: RankWithScratch>>(
     batch: Batch<'_, K>,
@@ -47,6 +47,7 @@ pub(super) fn select<K: Key<Ordered: RankWithScratch>>(
 
 /// Returns an upper bound on the scratch memory for ranks of type `R`.
 pub(crate) const fn scratch_bytes<R>() -> usize {
+    // The leaves, a root of up to 64 ranks for each tree, and a cache line for alignment.
     MAX_LEAF_BYTES + SEGMENTS_PER_BATCH * 64 * size_of::<R>() + CACHE_LINE_BYTES
 }
 
@@ -203,5 +204,6 @@ fn position_in_node<S: Simd, R: SimdRank, const N: usize>(
         PreferredTies::First => equal.trailing_zeros(),
         PreferredTies::Last => equal.bit_width().wrapping_sub(1),
     };
+    // If no rank is equal, `position` is out of range, and the remainder brings it back into the node.
     position as usize % N
 }

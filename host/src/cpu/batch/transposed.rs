@@ -4,7 +4,8 @@
 //! *sweep* over these vectors finds the best remaining key of every segment, which is then removed. A sweep
 //! has no branch that depends on the keys, and no reduction across lanes.
 //!
-//! For k > 1, [sorting networks](super::packed) are tried before the sweeps.
+//! For 32-bit and 64-bit keys and a k from 2 to 16, processors with wide registers try [sorting
+//! networks](super::packed) before the sweeps.
 //!
 //! [Adjacent](crate::cpu::io::gather) strided segments are already stored in transposed order, so they are
 //! only copied.
@@ -30,7 +31,7 @@ const ADJACENT_PREFETCH_BYTES: usize = 4 * CACHE_LINE_BYTES;
 #[repr(C, align(64))]
 pub(super) struct TransposedSelector<R> {
     /// `ranks[index][lane]` is the [rank](crate::cpu#ranks) of a key. It is zero for keys that have been
-    /// removed, and past the end of a segment.
+    /// removed, and from the end of a segment to the end of the batch's longest one.
     ranks: [PerSegment<R>; MAX_LEN],
     /// A copy of the input's last keys, which ends at the middle of the array and is followed by zeros. A
     /// load that would run past the end of the input reads from here instead.
@@ -92,6 +93,7 @@ impl<R: RankWithScratch> TransposedSelector<R> {
     fn remove_keys<S: Simd>(&mut self, simd: S, positions: &PerSegment<R>, max_len: usize) {
         if max_len <= MAX_LEN_FOR_VECTOR_REMOVAL && R::Vector::<S>::LEN == SEGMENTS_PER_BATCH {
             let zero = R::Vector::<S>::splat(simd, R::ZERO);
+            // Each lane counts down, and reaches zero at the index of its selected key.
             let mut distances = R::Vector::<S>::from_slice(simd, positions);
             for ranks in &mut self.ranks[..max_len] {
                 distances
@@ -102,6 +104,7 @@ impl<R: RankWithScratch> TransposedSelector<R> {
             }
         } else {
             for (lane, position) in positions.iter().enumerate() {
+                // The remainder changes nothing, but makes a bounds check unnecessary.
                 self.ranks[position.to_u64() as usize % MAX_LEN][lane] = R::ZERO;
             }
         }
@@ -116,7 +119,8 @@ impl<R: RankWithScratch> TransposedSelector<R> {
             self.padded_tail[MAX_LEN - remaining_len..].first_chunk().expect("the tail is padded")
         };
         let mut rows: PerSegment<&[R; MAX_LEN]> = [row_from_tail(0); SEGMENTS_PER_BATCH];
-        // If the rows are evenly spaced, one bounds check covers them all.
+        // If the rows are evenly spaced and at most `MAX_LEN` apart, they all lie within `window`, so one
+        // bounds check covers them all.
         let window =
             bits.get(segments[0].start..).and_then(<[R]>::first_chunk::<{ SEGMENTS_PER_BATCH * MAX_LEN }>);
         if let (Some(window), Some(pitch @ ..=MAX_LEN)) = (window, batch.shape.pitch) {
@@ -154,8 +158,8 @@ impl<R: RankWithScratch> TransposedSelector<R> {
         let Batch { keys, segments, stride, order, .. } = batch;
         let &BatchShape { min_len, max_len, pitch, .. } = batch.shape;
         let (bits, ranks): (&[R], _) = (bytemuck::cast_slice(keys), &mut self.ranks[..max_len]);
-        // Use the shape, which many batches share. Comparing the segments of each batch would take as long as
-        // a sweep.
+        // Adjacency is read from `batch.shape`, which many batches share. Comparing the segments of each
+        // batch would take as long as a sweep.
         let are_adjacent = pitch == Some(1) && min_len == max_len;
         if segments.len() == SEGMENTS_PER_BATCH && are_adjacent {
             for (index, to) in ranks.iter_mut().enumerate() {
@@ -192,7 +196,7 @@ impl<R: RankWithScratch> TransposedSelector<R> {
                 for lane in 0..SEGMENTS_PER_BATCH {
                     ranks[lane] = ranks[lane].min(if index < lengths[lane] { R::ONES } else { R::ZERO });
                 }
-                // This barrier stops LLVM from vectorising across indices, which would load the ranks one by
+                // `black_box` stops LLVM from vectorising across indices, which would load the ranks one by
                 // one.
                 core::hint::black_box(());
             }

@@ -1,5 +1,5 @@
-//! The steps after a row's items have been written: padding the row, writing its item count, and mapping its
-//! indices by an offset or a page table.
+//! The steps after a row's items have been written: padding the row, saving its unmapped indices, writing its
+//! item count, and mapping its indices by an offset or a page table.
 //!
 //! Only the padding of the keys depends on the key type, so the other steps are compiled just once.
 
@@ -26,8 +26,8 @@ pub(crate) struct RowFinisher<'a, K> {
 struct FinishSteps<'a> {
     /// The padding for indices and values, or `None` if the rows are not padded.
     fill: Option<Fill<()>>,
-    /// The slots at which the padding of keys and payload ends. `None` means that it ends at the segment's
-    /// `k`.
+    /// The slots at which the padding of keys and payload ends. `None` means that any padding ends at the
+    /// segment's `k`.
     fill_ends: Option<OutputPitches>,
     index_map: IndexMap<'a, HostMemory>,
 }
@@ -53,7 +53,8 @@ impl<'a, K: Key> RowFinisher<'a, K> {
         })
     }
 
-    /// Finishes the current row of `out`, which belongs to `segment` and holds `item_count` items.
+    /// Finishes the current row of `out`, which belongs to segment number `segment` and holds `item_count`
+    /// items.
     #[inline(always)]
     pub(crate) fn finish_row(
         &self,
@@ -124,7 +125,8 @@ impl<'a, K: Key> RowFinisher<'a, K> {
         );
     }
 
-    /// Pads the current row after its items, and copies its still unmapped indices to the raw indices.
+    /// Pads the current row after its items, and copies its still unmapped indices to `raw_indices`, each
+    /// only if the call asks for it.
     #[inline(never)]
     fn fill_row(&self, item_count: usize, k: usize, out: &mut OutputBuffers<'_, K>) {
         let padded_len = if self.steps.fill.is_some() { k } else { item_count };

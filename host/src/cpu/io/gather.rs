@@ -2,7 +2,8 @@
 //! [transposed batches](crate::cpu::batch::BatchMethod::Transposed).
 //!
 //! Segments along an inner axis of an array are *adjacent*: each starts one element after the previous one.
-//! Adjacent segments share cache lines, so they are copied together, by a transposition.
+//! Adjacent segments share cache lines, so they are copied together, by transposing square *tiles* whose side
+//! is the number of keys in a 128-bit vector.
 
 use crate::cpu::runtime::prefetch::{CACHE_LINE_BYTES, CacheLevel, prefetch};
 use crate::cpu::runtime::scratch::cache_aligned_slice;
@@ -27,8 +28,8 @@ const MAX_COPY_BYTES: usize = 64 << 20;
 const MAX_SEGMENTS: usize = 128;
 /// How far ahead the transposition prefetches in each segment.
 const PREFETCH_DISTANCE_KEYS: usize = 16;
-/// An array with at most this stride is *narrow*. The hardware prefetches it without help, and it has so few
-/// tiles per row that the overhead of the tile loops exceeds the cost of copying key by key.
+/// An array whose segments have at most this stride is *narrow*. The hardware prefetches it without help, and
+/// it has so few tiles per row that the overhead of the tile loops exceeds the cost of copying key by key.
 const MAX_NARROW_STRIDE: usize = 16;
 /// Tiles with a longer side than this are worthwhile even in a narrow array.
 const MAX_SMALL_TILE_SIDE: usize = 4;
@@ -36,8 +37,8 @@ const MAX_SMALL_TILE_SIDE: usize = 4;
 /// of all segments together fit in the L1 cache.
 const KEYS_PER_PIECE: usize = 128;
 
-/// Returns how many strided segments should be copied together. The result is 1 unless enough of the call's
-/// first segments are adjacent to fill a tile.
+/// Returns how many strided segments should be copied together. The result is 1 unless at least [`tile_side`]
+/// of the call's first segments are adjacent.
 pub(crate) fn segments_per_gather<K>(shape: &HostShape<'_>) -> usize {
     let keys_per_line = CACHE_LINE_BYTES / size_of::<K>();
     let is_adjacent = |index: &usize| are_adjacent(&shape.segment(index - 1), &shape.segment(*index));

@@ -40,6 +40,7 @@ pub(crate) struct AuxiliaryOutputs<'o> {
 /// row would take as long as selecting from eight keys.
 #[derive(Clone, Copy)]
 pub(crate) struct RowPosition {
+    /// The row's number, counted from the first row of the buffers.
     pub(crate) index: usize,
     /// The offset of the row's first element in the buffer of keys.
     pub(crate) key_offset: usize,
@@ -275,6 +276,7 @@ impl<K: Key> RowWriter<'_, '_, K> {
     #[inline(always)]
     pub(crate) fn write_range(&mut self, first_slot: usize, indices: Range<usize>) {
         let slots = first_slot..first_slot + indices.len();
+        // A short range is written item by item, and a longer one with one bulk write for each output.
         if indices.len() < 8 {
             return slots.zip(indices).for_each(|(slot, index)| self.write_item(slot, index));
         }

@@ -1,4 +1,5 @@
-//! Finds each token's best groups of experts, and excludes the experts of the other groups.
+//! Finds each token's best groups of experts, and excludes the experts of the other groups. An expert's *key*
+//! is the value by which it is selected: its score or logit, plus its bias.
 
 use super::selector::RouterSelector;
 use super::tile::RouterTile;
@@ -44,11 +45,11 @@ impl RouterGroupScratch {
             return Ok(());
         }
         // A group's score is its best key, or the sum of its two best keys.
-        let keys_per_group = if group_size == 1 || config.scores_groups_by_max { 1 } else { 2 };
-        self.best_keys.resize(tokens * groups * keys_per_group, 0.0);
+        let best_per_group = if group_size == 1 || config.scores_groups_by_max { 1 } else { 2 };
+        self.best_keys.resize(tokens * groups * best_per_group, 0.0);
         let group_keys = Segments::rows(keys.view().as_slice(), tokens * groups, group_size);
-        selector.select_largest_keys(group_keys, keys_per_group, &mut self.best_keys)?;
-        let scores = if keys_per_group == 1 {
+        selector.select_largest_keys(group_keys, best_per_group, &mut self.best_keys)?;
+        let scores = if best_per_group == 1 {
             &self.best_keys
         } else {
             self.group_scores.clear();

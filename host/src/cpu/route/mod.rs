@@ -35,7 +35,8 @@ use weights::RouterWeightScratch;
 const SCORES_PER_TILE: usize = 16_384;
 
 /// Runs a routing call. This function is inlined so that the selection for `f32` is compiled only in programs
-/// that use routing. The other code receives that selection as a function pointer.
+/// that use routing. The rest of the router is not inlined, and receives that selection as a function
+/// pointer.
 #[inline]
 pub(crate) fn route(cpu: &Cpu, call: RouteCall<'_, '_, HostMemory>) -> Result<(), Error> {
     route_with_selector(RouterSelector(super::run::<f32>), cpu, call)
@@ -48,6 +49,8 @@ pub(crate) const fn scratch_bytes(shape: RouterShape) -> u64 {
 
 /// Returns the scratch memory of one thread, for tiles of this many `tokens`.
 const fn tile_scratch_bytes(shape: RouterShape, tokens: usize) -> u64 {
+    // The tiles and lists of `route_part`, grouped by whether they have an element for each expert, each
+    // selected expert or each group.
     let floats_per_token = 3 * shape.experts + 5 * shape.k + 4 * shape.groups;
     (size_of::<f32>() * tokens) as u64 * floats_per_token as u64
 }
@@ -79,11 +82,13 @@ fn route_with_selector(
         return Ok(());
     }
     let unpadded_count = unpadded_token_count.and_then(|counts| counts.get(0));
+    // The tokens from `routed_tokens` on are padding, and get no experts.
     let routed_tokens = unpadded_count.map_or(tokens, |count| count.clamp(0, tokens as i128) as usize);
     // With a single token the pitch has no effect, so the caller may have passed any value.
     let output_pitch = if tokens == 1 { k } else { call.output_pitch };
     let tile_count = routed_tokens.div_ceil(tokens_per_tile(shape));
     let bytes_per_thread = tile_scratch_bytes(shape, routed_tokens.min(tokens_per_tile(shape)));
+    // The copy of the bias, and its repetition for `LANES` tokens, which may double when it is padded.
     let bias_bytes = size_of::<f32>() * expert_count * (1 + 2 * LANES.min(tokens));
     let threads = cpu.threads().min(tile_count);
     check_allocatable(bytes_per_thread * threads as u64 + bias_bytes as u64, threads)?;
@@ -104,7 +109,7 @@ fn route_with_selector(
 
     let tokens_per_part = match cpu.threads() {
         1 => tokens,
-        // Each part allocates its own tiles, so use only as many parts as are needed to keep the threads
+        // Each part allocates its own tiles, so use only about four parts per thread, to keep the threads
         // busy.
         threads => (MIN_KEYS_PER_TASK as usize / expert_count)
             .max(routed_tokens / (4 * threads))
@@ -189,7 +194,7 @@ impl RouterContext<'_> {
                 self.load_input_rows(first_token, experts.len().div_ceil(output_pitch), &mut converted);
             if computes_scores {
                 // Without a bias, scaling all scores of a token by the same factor does not change the
-                // selection.
+                // selection, so the logits may then be shifted.
                 scores.compute(config.scoring, !self.has_bias, inputs);
                 softmax.next().into_iter().for_each(|out| scores.copy_softmax(out));
             }

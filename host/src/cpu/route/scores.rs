@@ -23,7 +23,7 @@ pub(super) struct RouterScores {
 impl RouterScores {
     /// Computes the scores of `logits` in `self.tile`. If `may_shift_logits` is set, a row of very negative
     /// logits is [shifted](RouterConfig::shifted_logit) to avoid underflow, which multiplies its scores by a
-    /// common factor.
+    /// common factor. A softmax and precomputed scores ignore that flag.
     pub(super) fn compute(&mut self, scoring: Scoring, may_shift_logits: bool, logits: TileView<'_>) {
         dispatch(ComputeScoresOp { scoring, may_shift_logits, logits, scores: self });
     }
@@ -89,6 +89,7 @@ impl ComputeScoresOp<'_> {
         logits.reduce_rows(simd, f32::NEG_INFINITY, max_ignoring_nan, max_logits);
         terms.map_with_row_values(simd, logits, max_logits, softmax_term);
         terms.view().reduce_rows(simd, 0.0, f32x16::add, softmax_sums);
+        // Avoid 0 / 0 in a row whose terms are all zero.
         softmax_sums.iter_mut().for_each(|sum| *sum = if *sum == 0.0 { 1.0 } else { *sum });
         tile.map_with_row_values(simd, terms.view(), softmax_sums, |term, sum| term / sum);
     }

@@ -7,8 +7,8 @@ use fearless_simd::{Select, SimdBase, f32x16};
 
 /// The number of floats in a vector, which is also the number of rows that are reduced together.
 pub(super) const LANES: usize = 16;
-/// The number of lanes in a GPU warp, whose order of additions the softmax reproduces. It is also the padding
-/// after a tile, because no loop reads or writes further past the end of a row.
+/// The number of lanes in a GPU warp, whose order of additions the softmax reproduces. It is also the number
+/// of floats of padding after a tile, because no loop reads or writes further past the end of a row.
 const WARP_SIZE: usize = 2 * LANES;
 
 /// A borrowed tile. Its rows have no gaps between them, so short rows share vectors. At least [`WARP_SIZE`]

@@ -46,8 +46,8 @@ impl RouterWeightScratch {
         } else {
             gather(scores, &mut self.scores.tile);
             // Tiny scores may come from shifted logits, or may have underflowed, so they are recomputed from
-            // the logits of the selected experts. The first test assumes that no logit is +∞, and the second
-            // tests each row.
+            // the logits of the selected experts. A logit of +∞ can make that unnecessary. The outer test
+            // assumes that there is none, so that only rows of tiny scores are searched for one.
             if config.recomputes_tiny_scores(false) && self.scores.tile.view().iter_rows().any(are_all_tiny) {
                 let mut recomputed = RouterScores::default();
                 gather(inputs, &mut self.logits);
@@ -91,6 +91,7 @@ impl SimdOp for ScaleWeightsOp<'_> {
     fn call<S: Simd>(self, simd: S) {
         let Self { config, scores, sums, weights } = self;
         if config.scaling != Scaling::Normalize {
+            // The sum of the scores is used only for normalising, so any value will do.
             return weights.map_from(scores, |score| config.weight(score, 0.0));
         }
         sums.clear();

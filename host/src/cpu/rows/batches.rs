@@ -34,7 +34,7 @@ impl<K: Key<Ordered: RankWithScratch>> SelectionContext<'_, '_, K> {
     /// Prefetches the start of each segment of a batch. The hardware cannot predict where scattered segments
     /// are.
     #[inline(never)]
-    fn prefetch_rows(&self, segments: Range<usize>) {
+    fn prefetch_segments(&self, segments: Range<usize>) {
         // Prefetching more of each segment was no faster.
         const BYTES_PER_SEGMENT: usize = 4 * CACHE_LINE_BYTES;
         let batch_segments =
@@ -131,7 +131,8 @@ impl<'m, R: RankWithScratch> BatchScratch<'m, R> {
     }
 }
 
-/// The loop of [`SelectionContext::select_in_batches`].
+/// The loop of [`SelectionContext::select_in_batches`]. It passes `HAS_OPTIONS` on to
+/// [`SelectionContext::select_batch`].
 ///
 /// The whole loop is inside one [`dispatch`]. With a dispatch for each batch, as in
 /// [`indirect`](super::indirect), rows of 4 or 8 keys took 1.13 times as long. With a run-time branch instead
@@ -163,13 +164,14 @@ impl<K: Key<Ordered: RankWithScratch>, const HAS_OPTIONS: bool> SimdOp
         let mut scratch = BatchScratch::new(method, context, key_copy);
         let mut batch_segments = [HostSegment { start: 0, len: 0, k: 0 }; SEGMENTS_PER_BATCH];
         let mut batch_shape = BatchShape::default();
+        // Whether `batch_segments` and `batch_shape` describe the first segments of the call.
         let mut holds_first_segments = false;
         let is_scattered = uses_prefetcher && shape.has_scattered_rows();
         for first_segment in segments.iter().step_by(SEGMENTS_PER_BATCH) {
             let batch_segments = &mut batch_segments[..SEGMENTS_PER_BATCH.min(segments.end - first_segment)];
-            // Looking up a short segment takes as long as selecting from it. If this batch is laid out like
-            // the call's first segments, their descriptions are therefore reused, with starts relative to
-            // element `base` of the keys and values.
+            // Looking up a short segment takes as long as selecting from it. If this batch is the call's
+            // first segments shifted by `base` elements, it therefore reuses their `HostSegment`s, and shifts
+            // the keys and values instead.
             let base = shape.offset_if_layout_repeats(first_segment, batch_segments.len());
             let has_new_segments =
                 !(base.is_some() && holds_first_segments && batch_segments.len() == SEGMENTS_PER_BATCH);
@@ -181,7 +183,7 @@ impl<K: Key<Ordered: RankWithScratch>, const HAS_OPTIONS: bool> SimdOp
             }
             let base = base.unwrap_or(0);
             if is_scattered {
-                context.prefetch_rows(
+                context.prefetch_segments(
                     (first_segment + SEGMENTS_PER_BATCH
                         ..segments.end.min(first_segment + 2 * SEGMENTS_PER_BATCH))
                         .into(),

@@ -31,7 +31,8 @@ pub(super) struct SelectionContext<'c, 'a, K: Key<Ordered: RankWithScratch>> {
     pub(super) pool: &'c Pool,
     /// The number of threads that work on the call, including the calling thread.
     pub(super) thread_count: usize,
-    /// The minimum number of segments per task. Every task but the last has a multiple of this number.
+    /// Every task but the last has a multiple of this number of segments. `usize::MAX` makes the whole call
+    /// one task.
     pub(super) grain_size: usize,
     /// Limits the size of a task to the number of remaining segments divided by this value, but not below
     /// `grain_size`.
@@ -94,7 +95,8 @@ impl<K: Key<Ordered: RankWithScratch>> SelectionContext<'_, '_, K> {
     }
 
     /// Returns the keys to prefetch while this thread selects from a segment of `len` keys. They are the keys
-    /// of the first segment in `following`, or an empty slice if prefetching is not used.
+    /// of the first segment in `following`, or an empty slice if there is none, if the call uses no
+    /// prefetcher, or if the current segment is split among threads.
     pub(super) fn upcoming_keys(&self, len: usize, following: Range<usize>) -> &[K] {
         let is_prefetched =
             self.uses_prefetcher && self.workers_for_len(len) == SegmentWorkers::CallingThread;

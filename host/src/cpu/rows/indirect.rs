@@ -1,9 +1,10 @@
 //! Selects in three steps: make the keys contiguous, select their positions with the usual methods, and write
 //! the items at those positions.
 //!
-//! This path handles strided segments. It also handles segments that are not processed in batches, if the
-//! call has a mask, magnitudes, skipped or always-selected keys, a k-th key output, or sorts by index. The
-//! last two steps work on a batch of short segments, or on one long segment.
+//! This path handles strided segments, except for transposed batches without options or a k-th key output. It
+//! also handles contiguous segments that are not processed in batches, if the call has a mask, magnitudes,
+//! skipped or always-selected keys, a k-th key output, or sorts by index. The last two steps work on a batch
+//! of short segments, or on a single segment.
 
 use super::batches::{BatchLocation, BatchScratch};
 use super::context::SelectionContext;
@@ -26,7 +27,7 @@ use bytemuck::cast_slice;
 use core::range::Range;
 
 /// A segment that is processed on its own, instead of in a batch.
-struct LongSegment<'s, K: Key> {
+struct SingleSegment<'s, K: Key> {
     /// The index of the segment in the call.
     index: usize,
     /// The later segments of the same task, for prefetching.
@@ -107,7 +108,7 @@ impl<K: Key<Ordered: RankWithScratch>> SelectionContext<'_, '_, K> {
                 let keys = SegmentRanks::new(keys.get(locations[0].start..).unwrap_or_default(), self.order);
                 let input = input_segments[0];
                 let following_segments = Range { start: first_segment + 1, ..segments };
-                let segment = LongSegment {
+                let segment = SingleSegment {
                     index: first_segment,
                     following_segments,
                     input,
@@ -124,11 +125,11 @@ impl<K: Key<Ordered: RankWithScratch>> SelectionContext<'_, '_, K> {
         }
     }
 
-    /// Tries to write a segment's k-th key without selecting its items. Returns false if the call also
-    /// outputs the items, or if the caller should select them anyway, because that is faster or the shortcut
-    /// failed.
-    fn try_write_kth_only(&self, segment: &LongSegment<'_, K>, out: &mut OutputBuffers<'_, K>) -> bool {
-        let LongSegment { index, input, ref regions, keys, stride, .. } = *segment;
+    /// Tries to write a segment's k-th key and finish its row without selecting its items. Returns false if
+    /// the caller has to select them, because the call outputs them, the keys are strided, selecting is
+    /// faster, or the search for the k-th key failed.
+    fn try_write_kth_only(&self, segment: &SingleSegment<'_, K>, out: &mut OutputBuffers<'_, K>) -> bool {
+        let SingleSegment { index, input, ref regions, keys, stride, .. } = *segment;
         let outputs_items = out.keys.is_some() || !matches!(out.payload, RowPayload::None);
         if outputs_items || stride > 1 || !kth::is_faster_than_selection(input.len, regions.interior_k) {
             return false;
@@ -151,12 +152,12 @@ impl<K: Key<Ordered: RankWithScratch>> SelectionContext<'_, '_, K> {
     /// It also writes the k-th key, if the call asks for it.
     fn select_interior(
         &self,
-        segment: &LongSegment<'_, K>,
+        segment: &SingleSegment<'_, K>,
         copy: &mut RankCopy<K::Ordered>,
         indices: &mut Vec<u32>,
         out: &mut OutputBuffers<'_, K>,
     ) {
-        let LongSegment { index, input, ref regions, keys, stride, .. } = *segment;
+        let SingleSegment { index, input, ref regions, keys, stride, .. } = *segment;
         let workers = self.workers_for_len(input.len);
         let eligibility = self.eligibility;
         if regions.interior_k == 0 {
@@ -179,7 +180,7 @@ impl<K: Key<Ordered: RankWithScratch>> SelectionContext<'_, '_, K> {
     /// copying them.
     fn select_streamed(
         &self,
-        segment: &LongSegment<'_, K>,
+        segment: &SingleSegment<'_, K>,
         indices: &mut Vec<u32>,
         out: &mut OutputBuffers<'_, K>,
     ) {
@@ -205,7 +206,7 @@ impl<K: Key<Ordered: RankWithScratch>> SelectionContext<'_, '_, K> {
     /// return, `positions` has been converted to indices in the segment.
     fn select_from_searched<T: Key<Ordered = K::Ordered>>(
         &self,
-        segment: &LongSegment<'_, K>,
+        segment: &SingleSegment<'_, K>,
         searched: SearchedKeys<'_, T>,
         k: usize,
         positions: &mut Vec<u32>,
@@ -242,7 +243,12 @@ impl<K: Key<Ordered: RankWithScratch>> SelectionContext<'_, '_, K> {
 
     /// Writes and finishes the current row. `selected` holds the indices of the items from the segment's
     /// interior.
-    fn write_row(&self, segment: &LongSegment<'_, K>, selected: &mut [u32], out: &mut OutputBuffers<'_, K>) {
+    fn write_row(
+        &self,
+        segment: &SingleSegment<'_, K>,
+        selected: &mut [u32],
+        out: &mut OutputBuffers<'_, K>,
+    ) {
         if self.rules.sorts_by_index {
             selected.sort_unstable();
         }

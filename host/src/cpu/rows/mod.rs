@@ -47,8 +47,8 @@ struct SelectionTask<'o, K: Key> {
     axis: Option<Box<AxisOutputs<'o>>>,
 }
 
-/// Selects from every segment of a validated call, on the calling thread and `thread_count - 1` threads of
-/// `pool`.
+/// Selects from every segment of a validated call, on the calling thread and on `pool`. `thread_count` is the
+/// number of threads to plan for, including the calling thread.
 ///
 /// `key_type` is the real type of the keys, which may have been reinterpreted as `K`.
 pub(super) fn run<'a, K: Key<Ordered: RankWithIndirectScratch>>(
@@ -81,6 +81,7 @@ pub(super) fn run<'a, K: Key<Ordered: RankWithIndirectScratch>>(
     let stride = call.element_stride;
     let total_bytes = shape.total_keys * size_of::<K>() as u128;
     let uses_prefetcher = total_bytes >= MIN_PREFETCHED_BYTES && stride == 1 && !eligibility.changes_keys();
+    // The number of segments in the smallest task that is worth giving to a thread.
     let grain = (MIN_KEYS_PER_TASK / mean_len).max(1) as usize;
     let grain = if stride > 1 { grain.next_multiple_of(path.task_alignment()) } else { grain };
     let staging = staging_pitches.map(|pitches| (pitches, grain));
@@ -117,9 +118,9 @@ pub(super) fn run<'a, K: Key<Ordered: RankWithIndirectScratch>>(
         path,
         pitches,
         uses_prefetcher,
-        // Long tasks are useful only for prefetching. To keep the load balanced, a task must be a small part
-        // of the remaining work, even if it gets the longest segments. If `k` varies, all tasks have the
-        // minimum size.
+        // Tasks of many segments are useful only for prefetching. To keep the load balanced, a task must be a
+        // small part of the remaining work, even if it gets the longest segments. If `k` varies, all tasks
+        // have the minimum size.
         task_size_divisor: if uses_prefetcher && shape.has_uniform_k() {
             (shape.max_segment_size.div_ceil(mean_len).max(1) as usize).saturating_mul(4 * thread_count)
         } else {

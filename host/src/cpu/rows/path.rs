@@ -11,8 +11,9 @@ use crate::key::Key;
 use crate::memory::HostMemory;
 use crate::validate::HostShape;
 
-/// The longest segment that is copied in order to apply a mask or another option. Up to this length, the copy
-/// stays in the L1 and L2 caches, and selecting from it is faster than streaming.
+/// The longest contiguous or gathered segment that is copied in order to apply a mask or another option.
+/// Longer ones are [streamed](SelectionPath::uses_streaming). Up to this length, the copy stays in the L1 and
+/// L2 caches, and selecting from it is faster than streaming.
 const MAX_COPIED_LEN: usize = 1 << 16;
 
 /// How a thread selects from its segments.

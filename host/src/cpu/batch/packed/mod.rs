@@ -6,7 +6,7 @@
 //! whether a better key was missed. If so, the attempt fails, and a [`tournament`](super::tournament) selects
 //! from the batch instead.
 //!
-//! Segments of up to 64 keys use the same networks after they have been [`transposed`].
+//! For segments of up to 64 keys, [`transposed`] applies the same networks, but does not compare full ranks.
 
 mod network;
 #[cfg(test)]
@@ -29,7 +29,7 @@ const MAX_LEN: usize = 256;
 const INDEX_MASK: u32 = MAX_LEN as u32 - 1;
 /// The number of bits of a packed key that hold the prefix of its rank.
 const PREFIX_BITS: u32 = INDEX_MASK.count_zeros();
-/// The limit of [`PackedSelector::credit`], which is enough for two failed batches in a row.
+/// The limit of [`PackedSelector::credit`], which lets two batches in a row fail without backing off.
 const MAX_CREDIT: i32 = 2 * SEGMENTS_PER_BATCH as i32;
 
 /// Selects from one batch after another with the sorting networks, and backs off after failures. That matters
@@ -86,8 +86,8 @@ const fn max_len_for_k<K>(k: usize) -> usize {
 
 /// Fills `indices`, and returns the number of segments that had to be read again.
 ///
-/// Returns `None` if the networks missed a better key, or if a segment's last [chunk](PackedSelectOp) would
-/// run past the end of the buffer.
+/// Returns `None` if the networks missed a better key, if a segment's last [chunk](PackedSelectOp) would run
+/// past the end of the buffer, or if the processor has no wide registers.
 #[inline(never)]
 fn try_select<K: Key<Ordered: RankWithScratch>>(
     batch: Batch<'_, K>,
@@ -212,6 +212,7 @@ fn unpack_indices(
     ties: PreferredTies,
     indices: &mut [PerSegment<u16>],
 ) -> u64 {
+    // The byte of index 0 is all ones if the indices were inverted, and otherwise zero.
     let index_flip = index_byte_table(ties)[0];
     let mut tied_lanes = 0;
     for (indices, [packed, next]) in indices.iter_mut().zip(best.array_windows()) {
@@ -258,6 +259,7 @@ impl<K: Key<Ordered: RankWithScratch>> SimdOp for UnpackOp<'_, K> {
         tied_lanes &= if is_rank_truncated::<K>() { (1 << batch.segments.len()) - 1 } else { 0 };
         let mut reread_count = 0;
         while tied_lanes != 0 {
+            // `First` only serves to pop the lowest set bit. It is not the call's tie-break.
             let lane = PreferredTies::First.pop_preferred_bit(&mut tied_lanes);
             let segment = &batch.segments[lane];
             let ranks = batch.ranks(segment);
@@ -270,8 +272,9 @@ impl<K: Key<Ordered: RankWithScratch>> SimdOp for UnpackOp<'_, K> {
             if insertion_sort(items) {
                 indices.iter_mut().zip(&*items).for_each(|(to, &(_, index))| to[lane] = index);
             }
-            // An unselected key can beat the last item only if they have the same prefix. If the next packed
-            // key does, read the segment again and check that all better keys are among the items.
+            // An unselected key can beat the last item only if they have the same prefix. If the best
+            // unselected packed key has that prefix, read the segment again and check that all better keys
+            // are among the items.
             if count > 0 && best[count - 1][lane] ^ best[count][lane] <= INDEX_MASK {
                 let (worst, mut better_count) = (items[count - 1].0, 0);
                 for start in (0..segment.len).step_by(KEYS_PER_BLOCK) {

@@ -13,8 +13,8 @@ pub(super) const VECTOR_LANES: usize = 8;
 /// The maximum number of items per segment.
 pub(super) const MAX_K: usize = 16;
 
-/// The largest packed keys of a batch as `best[slot][lane]`, best first. There is one extra slot, for the key
-/// that follows the last item.
+/// The largest packed keys of a batch as `best[slot][lane]`, best first. There is one extra slot, so that
+/// even for [`MAX_K`] items the best unselected key can be stored.
 pub(super) type BestPackedKeys = [PerSegment<u32>; MAX_K + 1];
 
 /// The `N` largest packed keys seen in each lane, in descending order, and the next largest. `N` is 4, 8 or 16.
@@ -85,8 +85,9 @@ impl<S: Simd, const N: usize> LaneTopN<S, N> {
         self.merge(&partners);
     }
 
-    /// Stores the keys in the lanes of `best` that begin at `first_lane`. If `with_next` is a constant false,
-    /// the compiler removes the computation of `next_largest`.
+    /// Stores the sorted keys in the lanes of `best` that begin at `first_lane`, followed by `next_largest`
+    /// if `with_next` is set. If that is a constant false, the compiler removes the computation of
+    /// `next_largest`.
     #[inline(always)]
     pub(super) fn store(&self, best: &mut BestPackedKeys, first_lane: usize, with_next: bool) {
         for (keys, to) in self.sorted.iter().zip(&mut *best) {

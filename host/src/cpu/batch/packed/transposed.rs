@@ -20,18 +20,21 @@ impl PackedSelector {
         indices: &mut [PerSegment<u16>],
     ) -> bool {
         // Keys of 8 or 16 bits are excluded, because packing would widen them and so need more registers.
-        // Below, k = 1 is excluded because it takes only one sweep.
+        // Below, k = 1 is excluded because the caller's fallback finds that item in a single pass over the
+        // ranks.
         if const { !(is_wide::<S>() && is_rank_truncated::<K>()) } {
             return false;
         }
         let (len, ties) = (batch.shape.max_len, batch.ties);
+        // No segment is read again here, so a success reports a count of 0.
         (2..=MAX_K).contains(&indices.len())
             && self.try_with_backoff(|best| try_select(ranks, len, ties, best, indices).then_some(0))
     }
 }
 
-/// Fills `indices` from `ranks[..len]`. Returns false if two of a segment's best keys have the same prefix,
-/// unless [the packing is lossless](is_packing_lossless).
+/// Fills `indices` from `ranks[..len]`. Returns false if two of a segment's k + 1 best keys have the same
+/// prefix, unless [the packing is lossless](is_packing_lossless). It also returns false if the processor has
+/// no wide registers.
 #[inline(never)]
 pub(super) fn try_select<R: SimdRank>(
     ranks: &mut [PerSegment<R>; MAX_LEN],

@@ -53,8 +53,8 @@ impl<'a, K: Key> AllowedKeys<'a, K> {
 }
 
 impl<K: Key<Ordered: SimdRank>> AllowedKeys<'_, K> {
-    /// Returns a bitmask of the keys in `block` that are allowed and whose rank matches `predicate`. The keys
-    /// are not read if the mask excludes the whole block.
+    /// Returns a bitmask of the keys in block number `block` that are allowed and whose rank matches
+    /// `predicate`. The keys are not read if the mask excludes the whole block.
     #[inline(always)]
     pub(crate) fn bitmask_where(
         self,
@@ -82,6 +82,7 @@ impl<K: Key<Ordered: SimdRank>> AllowedKeys<'_, K> {
                 );
                 let passed = SegmentRanks::<K>::new(bytemuck::cast_slice(&keys), self.ranks.order)
                     .bitmask(simd, 0, predicate);
+                // Clear the bits of the zeros that pad a partial last block.
                 passed & u64::MAX >> (start + KEYS_PER_BLOCK).saturating_sub(self.ranks.len())
             }
         };
@@ -94,6 +95,7 @@ impl<K: Key<Ordered: SimdRank>> AllowedKeys<'_, K> {
         {
             bits &= !self.ranks.bitmask(simd, start, RankPredicate::Equal(skipped));
         }
+        // Clear the bits of the keys before the interior.
         bits & u64::MAX.unbounded_shl(self.first_index.saturating_sub(start) as u32)
     }
 

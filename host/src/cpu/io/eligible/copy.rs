@@ -1,6 +1,6 @@
 //! Copies the interior of a segment as [ranks](crate::cpu#ranks), with the mask and the magnitudes applied.
 //!
-//! The copy handles one mask word, or 32 keys, at a time. Keys that are masked or [skipped](skip) get rank
+//! The copy handles the 32 keys of one mask word at a time. Keys that are masked or [skipped](skip) get rank
 //! zero. Words that allow no key are left out entirely, so the copy is short if the mask is sparse.
 
 use super::allowed::{AllowedKeys, vector_magnitudes, zero_padded};
@@ -80,8 +80,8 @@ impl<R: RankWithScratch> RankCopy<R> {
         // Trim the copy after the last allowed key.
         let len =
             words.last().map_or(0, |last| word_count * KEYS_PER_WORD - last.bits.leading_zeros() as usize);
-        // Every word allows at least one key, so the first `interior_k` words decide whether there are enough
-        // keys.
+        // Every word allows at least one key, so counting within the first `interior_k` words is enough to
+        // tell whether `interior_k` keys are allowed.
         let allowed_count: usize =
             words.iter().take(regions.interior_k).map(|word| word.bits.count_ones() as usize).sum();
         (
@@ -120,6 +120,7 @@ fn collect_nonzero_words(
 
 /// Fills each element of `out` with the ranks of the keys that the corresponding element of `words` covers.
 struct CopyRanksOp<'c, K: Key> {
+    /// Supplies only the keys, their order and the magnitude transform. `words` says which keys are allowed.
     keys: AllowedKeys<'c, K>,
     stride: usize,
     words: &'c [IndexedMaskWord],

@@ -3,7 +3,8 @@
 //!
 //! An ordinary selection runs on the *interior*, which is the segment without its always-selected ends. If
 //! the options change the interior's keys, the selection runs on a modified [`copy`] of a short segment. For
-//! a long segment, it applies the options while it reads the keys ([`allowed`]).
+//! a long segment, it applies the options while it reads the keys ([`allowed`]), unless they are strided and
+//! the mask is sparse, in which case it uses the copy too.
 
 pub(crate) mod allowed;
 pub(crate) mod copy;
@@ -43,8 +44,8 @@ pub(crate) struct HostEligibility<'a> {
     segment_count: usize,
     /// The bit pattern of −∞, if the call skips that key.
     pub(crate) skipped_key_bits: Option<u64>,
-    /// Whether the call skips −∞ and no key is worse than −∞. A selection can then run on the unmodified
-    /// keys, and drop any selected −∞ afterwards.
+    /// Whether the call skips −∞ and no key is worse than −∞. Skipping then needs no change to the keys,
+    /// because any selected −∞ can be dropped afterwards.
     skips_worst_key: bool,
     /// The transform that turns keys into their magnitudes, if the call needs one.
     pub(crate) magnitude: Option<Magnitude>,
@@ -155,16 +156,16 @@ impl<'a> HostEligibility<'a> {
             let (words, pitch) = (mask.words(), mask.rows.pitch());
             // Ignore any rows after those of the last segment, because they would distort the estimate.
             let words = if pitch > 0 { &words[..words.len().min(self.segment_count * pitch)] } else { words };
-            // The step is odd, so that it does not hit the same word of every row if the pitch is a power of
-            // two.
+            // Sample about 128 words. The step is odd, so that it does not hit the same word of every row if
+            // the pitch is a power of two.
             let sample = words.iter().step_by((words.len() / 128) | 1);
             let max_set_bits = sample.len() * KEYS_PER_WORD / 8;
             sample.map(|word| word.count_ones() as usize).sum::<usize>() <= max_set_bits
         })
     }
 
-    /// Divides a segment into its ends and its interior. The start has the first claim on `k`, and then the
-    /// end.
+    /// Divides a segment into its ends and its interior. If `k` is too small for both ends, the keys at the
+    /// start are selected first.
     #[inline(always)]
     pub(crate) fn segment_regions(&self, HostSegment { len, k, .. }: HostSegment) -> SegmentRegions {
         let first = self.always_first.min(len);

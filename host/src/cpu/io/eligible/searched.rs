@@ -98,7 +98,8 @@ impl<K: Key<Ordered: RankWithScratch>> SearchedKeys<'_, K> {
     /// Returns the number of allowed keys that have the k-th key's rank, including the k-th key itself.
     pub(crate) fn count_ties(&self, kth: &KthPosition) -> u32 {
         let rank = self.ranks.rank(kth.position as usize);
-        // Excluded keys also have rank zero, so count the allowed keys that are not better instead.
+        // Excluded keys also have rank zero, so comparing ranks would count them too. Instead, subtract the
+        // better keys from all allowed keys.
         if rank == K::Ordered::ZERO && !self.words.is_empty() {
             return self.words.iter().map(|word| word.bits.count_ones()).sum::<u32>() - kth.better_count;
         }

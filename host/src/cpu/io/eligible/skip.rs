@@ -1,5 +1,5 @@
-//! Implements skipping −∞ by clearing the mask bits of those keys. Later steps then treat them like any
-//! masked key.
+//! Implements skipping −∞ for the [copy](super::copy) of a segment, by clearing the mask bits of those keys.
+//! Later steps then treat them like any masked key.
 
 use super::KEYS_PER_WORD;
 use super::searched::IndexedMaskWord;
