@@ -1,4 +1,7 @@
-"""The checks of top-k selection in `python -m cluster_topk`, and the order of all checks. They need no framework."""
+"""The checks of top-k selection in `python -m cluster_topk`, and the order of all checks. They need no framework.
+
+A *family* is a set of kernels that the planner treats alike. A check can force a family, to be sure that it runs.
+"""
 
 import random
 import struct
@@ -78,7 +81,7 @@ def _random_case(dtype: str, shape: tuple[int, int, int], has_ties: bool, has_op
 _MIN_VALUES = {"uint8": b"\0", "bfloat16": b"\x80\xff", "float32": b"\0\0\x80\xff", "int64": bytes(7) + b"\x80"}
 
 
-def _ordered_key(dtype: str, key: bytes) -> int:
+def _sort_key(dtype: str, key: bytes) -> int:
     """Maps a key to an integer with the same sort order. -0 equals +0, and negative NaNs rank above everything else."""
     bits = int.from_bytes(key, "little", signed=dtype == "int64")
     sign_bit = 1 << (8 * len(key) - 1)
@@ -101,9 +104,9 @@ def _select_by_sorting(case: Case) -> tuple[bytes, list[int]]:
         row_start = row * case.length
         length = case.lengths[row] if case.lengths else case.length
         keys = [case.keys[i * key_bytes : (i + 1) * key_bytes] for i in range(row_start, row_start + length)]
-        ordered_keys = [_ordered_key(case.dtype, key) for key in keys]
+        sort_keys = [_sort_key(case.dtype, key) for key in keys]
         allowed = [index for index in range(length) if _is_allowed(case.mask, index)]
-        best = sorted(allowed, key=ordered_keys.__getitem__, reverse=True)[: case.k]
+        best = sorted(allowed, key=sort_keys.__getitem__, reverse=True)[: case.k]
         values += b"".join(keys[index] for index in best) + _MIN_VALUES[case.dtype] * (case.k - len(best))
         indices += best + [-1] * (case.k - len(best))
     return values, indices
@@ -232,7 +235,7 @@ def _family_checks(dtype: str, shapes: list[tuple[int, int, int]], has_ties: boo
 
 
 def remaining_kernel_checks() -> Round:
-    """Returns checks for the kernels that neither the servers' calls nor the families' plain calls reach."""
+    """Returns checks for the kernels that neither the servers' calls nor the families' calls without options reach."""
     return [
         *(TopKCheck(family, "float32", [shape], has_ties=False, has_options=False) for family, shape in SORT_CALLS),
         *(TopKCheck(family, "float32", SHAPES, has_ties=True, has_options=True) for family in _FAMILIES_FOR_OPTIONS),

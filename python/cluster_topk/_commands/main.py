@@ -59,7 +59,7 @@ def _run_checks(gpu: int | None, seconds: float) -> _Tally:
         elif verdict == "WRONG":
             tally.wrong += 1
         else:
-            # The checks pair every family with every kind of call, but no GPU has kernels for all combinations.
+            # The checks pair every kernel family with every kind of call, but no GPU supports all combinations.
             tally.total -= 1
         if is_first_round or verdict == "WRONG":
             print_line(f"  {check.name:25} {verdict:6} {description}")

@@ -1,6 +1,7 @@
 """The checks of the calls that the adapters make in SGLang and vLLM. Each compares a GPU with the CPU engine.
 
-An *indexer* is the top-k of sparse attention, which writes only indices and may translate them with a page table.
+An *indexer* is the top-k of sparse attention, which writes only indices and may translate them with a page table. The
+*serving kernel* is our kernel for such calls, and a *variant* is a kernel with a launch configuration.
 """
 
 import math
@@ -108,8 +109,8 @@ def serving_case(dtype: str, threads: int, blocks: int, k: int, has_starts: bool
 
 def prefill_case(dtype: str, requests: int, width: int, k: int, is_ascending: bool) -> IndexerCase:
     """Returns a prefill case. As under a causal mask, each row of a request has one key more than the previous row."""
-    # Even requests are short, and include rows with fewer than `k` keys. The rows of odd requests start after the
-    # short requests' columns, at an offset that is not aligned to a vector.
+    # The even-numbered requests are short, and include rows with fewer than `k` keys. The rows of the other requests
+    # start after the short requests' columns, at an offset that is not aligned for vector loads.
     short_length = _ROWS_PER_REQUEST + k // 4 + 1
     lengths: list[int] = []
     starts = []
@@ -227,7 +228,7 @@ class JobCheck:
 
 
 def _are_close(found: bytes, expected: bytes) -> bool:
-    """Compares float32 results that each engine computes to within 2e-6."""
+    """Returns whether two engines' float32 results agree, given that each may have an error of 2e-6."""
     pairs = zip(array("f", found), array("f", expected), strict=True)
     return all(math.isclose(a, b, rel_tol=0, abs_tol=5e-6) for a, b in pairs)
 

@@ -1,7 +1,8 @@
 """The calls that `python -m cluster_topk tune` times: one for each class of indexer calls that a server makes.
 
-In this file, `context` is the server's context length in tokens. The *bound* of a call is its `max_length`, an upper
-bound on its row lengths. A call's class depends on its bound, and not on the actual lengths.
+An *indexer* is the top-k of sparse attention, and a *class* is a set of similar calls that share a table entry. In this
+file, `context` is the server's context length in tokens. The *bound* of a call is its `max_length`, an upper bound on
+its row lengths. A call's class depends on its bound, and not on the actual lengths.
 """
 
 import itertools
@@ -146,6 +147,7 @@ def _bounds(form: str, k: int, context: int) -> list[int]:
 
 
 def _is_made_by_a_server(case: Case) -> bool:
+    # The prefills of these two forms are vLLM's.
     if case.form in ("plain", "ends") and case.rows > _MAX_DECODE_ROWS:
         return case.key_count < _MAX_VLLM_KEYS
     return case.key_count <= _MAX_SGLANG_KEYS

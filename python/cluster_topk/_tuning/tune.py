@@ -33,8 +33,8 @@ from .tuner import Tuner, TuningRequest
 
 # The default limit on compiling processes. Each has its own CUDA context and its own keys on the GPU.
 _MAX_PROCESSES = 8
-# Larger indexer calls are not precompiled, because they need few additional kernels. They are not timed with
-# `torch.topk` either, which would take longer than the tuning itself.
+# Indexer calls with more keys than this are not precompiled, because they need few additional kernels. They are not
+# timed with `torch.topk` either, which would take longer than the tuning itself.
 _MAX_SMALL_CASE_KEYS = 2**24
 # Without torch, NumPy generates at most this many keys, which are then repeated. The count is odd, so that rows differ.
 _MAX_RANDOM_KEYS = 2**22 + 1
@@ -88,6 +88,7 @@ class _Call:
 
     @property
     def outputs(self) -> dict[str, Any]:
+        """The flags for the first three outputs of `select`, in the order that the native module expects."""
         return {"values": self.case.form is None, "indices": True, "raw_indices": self.case.form == "raw"}
 
     def make_keys(self) -> Any:
@@ -142,7 +143,7 @@ class _Call:
             set_dependent_launches(previous)
 
     def kernels(self, kernel_to_load: str | None = None) -> list[str]:
-        """Returns the selection kernel of each variant of this call, and loads the variants of `kernel_to_load`."""
+        """Returns the name of each variant's selection kernel, and loads the variants that use `kernel_to_load`."""
         keys = self.make_keys()
         options = next(iter(self.options_by_batch(keys).values()))
         # The native module takes `(x, k, dim, largest, sorted, options)`, and a flag for each output of `select`.
@@ -185,11 +186,12 @@ class _CaseTuner(Tuner):
     def keep(self, status: _native.Status, report: _native.Report) -> None:
         self.reports.append(report)
         previous = self.total_report
+        # `combined` returns None if the two batches differ in their class or in the planner's choice.
         self.total_report = report if previous is None else previous.combined(report) or previous
 
 
 def _init_worker() -> None:
-    # The parent process handles interrupts. Only the parent uses a table, the one on the command line.
+    # The parent process handles interrupts. Compiling needs no table, so a bad `CLUSTER_TOPK_TUNING` must not stop it.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     os.environ.pop("CLUSTER_TOPK_TUNING", None)
 
@@ -247,8 +249,8 @@ def _tune(call: _Call, tuner: _CaseTuner) -> _Outcome:
         print_line(str(tuner.total_report))
         return _Outcome.WRONG
     if tuner.total_report.has_untimed_end():
-        # A variant that could not be timed at an extreme of its class cannot win. The report names the cause, which
-        # may be temporary.
+        # To win, a variant must also be timed at the smallest and largest shapes of its class. The report says why
+        # that has failed, and the cause may be temporary.
         print_line(f"{tuner.total_report}\nTo try these again: --again")
     return _Outcome.OUT_OF_TIME if tuner.reports[0].ran_out_of_time() else _Outcome.DONE
 

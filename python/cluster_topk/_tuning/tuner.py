@@ -15,7 +15,7 @@ class TuningRequest(NamedTuple):
 
     # After this time, no further variant is tried.
     seconds: float
-    # The variants that compete with the planner's choice, or None for all variants.
+    # The variants (kernels with a launch configuration) that compete with the planner's choice, or None for all.
     variants: list[str] | None
 
 

@@ -12,7 +12,7 @@ from _cluster_topk_autoload import words_of
 
 
 def _install(server: str, logger_name: str) -> None:
-    # `import torch` has already installed the part `topk`.
+    # `CLUSTER_TOPK` lists the *parts* to install. The part `topk` patches `torch.topk`, and `import torch` installs it.
     parts = [part for part in words_of(os.environ.get("CLUSTER_TOPK", "")) if part != "topk"]
     if not parts:
         return

@@ -3,8 +3,8 @@
 The two samplers give different tokens, so a rank that fell back alone would generate a different text. A rank cannot
 tell from its own error whether the other ranks have it too, because their drivers may differ. So the ranks vote once.
 
-The vote goes through torch's key-value store. A collective would wait forever for a rank without the adapter, or be
-matched with that rank's next collective.
+The vote goes through the key-value store of `torch.distributed`. A collective would wait forever for a rank without
+the adapter, or be matched with that rank's next collective.
 
 1. Each rank writes its ballot, and waits for the other ballots until a deadline. A missing ballot counts as "no".
 2. The first rank to reach a verdict publishes it. Every rank follows that verdict, even a rank that has seen other
@@ -40,7 +40,7 @@ class _Ballot(NamedTuple):
     version: str
     # Whether `CLUSTER_TOPK_CHECK` is on, in which case the rank returns the original's tokens.
     is_checking: bool
-    # The error of the rank's trial, or None if the trial succeeded.
+    # The error that the rank got when it tried our kernels, or None if they worked.
     error: str | None
 
 

@@ -16,7 +16,7 @@ from ._replacement import fall_back_unless
 
 # The number of rows whose page tables `undo_paging` searches at once.
 _CHECK_CHUNK_ROWS = 256
-# The kinds of call whose kernels are already loaded. A *kind* is everything about a call except its shape and data.
+# The kinds of call whose kernels are already loaded. A *kind* is a call's dtype, device, `k`, outputs and option names.
 _prepared_kinds: set[tuple[Any, ...]] = set()
 
 
@@ -24,8 +24,8 @@ def select_into(out: Tensor, scores: Tensor, options: dict[str, Any], raw_indice
     """Writes the indices of each row's best scores to `out`, whose number of columns is `k`.
 
     `options` holds options of `select`, and is modified so that a GPU can run the call with one launch. `raw_indices`
-    is False, or a tensor for the indices before paging. Ties go to the smaller index in both output orders, so the
-    items that a row selects depend only on its scores.
+    is False, or a tensor for the indices before paging. Ties go to the smaller index in every order of `ORDERS`, so
+    the selected items of a row depend only on its scores.
 
     This runs in every layer of every step, so it reads few tensor attributes: each read adds to the host's time.
     """
@@ -75,14 +75,14 @@ def prepare_and_select(out: Any, scores: Any, options: Any, raw_indices: Any = F
     if kind not in _prepared_kinds and _prepare(*native_args):
         _prepared_kinds.add(kind)
     _native.select(*native_args)
-    # The edition is 0 without a tuning table, and changes whenever the table does.
+    # The edition is a counter that changes whenever the tuning table does. It is 0 without a table.
     if edition := _native.table_edition():
         _tuning_table.log_table_entry(edition, kind, native_args)
     framework.mark_written((out,) if raw_indices is False else (out, raw_indices))
 
 
 def _prepare(framework: Any, arguments: Any, outputs: tuple[Any, ...]) -> bool:
-    """Loads the kernels that this call needs for any shape. Returns False if that is not possible at the moment."""
+    """Loads the kernels that this call needs for any shape. Returns False during compilation or graph capture."""
     scores, k, *_, options = arguments
 
     def prepare() -> None:
@@ -90,6 +90,7 @@ def _prepare(framework: Any, arguments: Any, outputs: tuple[Any, ...]) -> bool:
         shapes = [(rows, length) for rows in sizes_to_prepare(2**16) for length in lengths]
         _native.prepare_select(framework, arguments, outputs, shapes)
 
+    # The options that describe these kernels in the log.
     names = [name for name in options if name not in ("max_length", "page_size", "order")]
     if "order" in options:
         names.append("ascending")
@@ -102,7 +103,8 @@ def _prepare(framework: Any, arguments: Any, outputs: tuple[Any, ...]) -> bool:
 def indexer_keys(scores: Tensor, out: Tensor, positions: Tensor, starts: Tensor | None = None) -> ComparableKeys:
     """Returns the number of items in each row of `out`, followed by their sorted scores, for `CLUSTER_TOPK_CHECK`.
 
-    `positions` holds the items' indices before any offset or paging, relative to each row's entry in `starts`.
+    `out` is the indexer's output, of which only the padding matters. `positions` holds the same indices before any
+    offset or paging, relative to each row's entry in `starts`.
     """
     columns = positions.long() if starts is None else positions.long() + starts[:, None]
     is_item = out != -1
@@ -120,7 +122,7 @@ def undo_paging(
     for start in range(0, len(slots), _CHECK_CHUNK_ROWS):
         rows = slice(start, min(start + _CHECK_CHUNK_ROWS, len(slots)))
         entries = table[rows if page_rows is None else page_rows[rows].long()].long()
-        # Entries past the row's length are stale, and may duplicate valid entries.
+        # Entries past the row's length are stale and may duplicate valid entries, so give them an impossible value.
         is_used = torch.arange(table.shape[1], device=table.device) * page_size < lengths[rows, None]
         entries, logical_pages = entries.where(is_used, 2**62).sort()
         physical_pages = slots[rows].long() // page_size

@@ -50,7 +50,8 @@ def log_first_call(name: str) -> None:
 def prepare_once(description: tuple[Any, ...], like: Any, prepare: Callable[[], object]) -> bool:
     """Calls `prepare` to load kernels on the GPU of `like`, once for each `description` and GPU.
 
-    Returns False if the kernels cannot be loaded now, because the call is being compiled or captured in a CUDA graph.
+    `description` holds phrases that name the kernels in the log. Returns False if the kernels cannot be loaded now,
+    because the call is being compiled or captured in a CUDA graph.
     """
     if is_compiling():
         return False

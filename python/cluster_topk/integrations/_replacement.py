@@ -45,8 +45,8 @@ class CallOutcome:
     # Extracts the selected keys from our result or from the original's. It must run right after the call that
     # produced the result, because both calls may write to the same output tensors.
     to_keys: Callable[[Any], ComparableKeys]
-    # Computes the expected keys if the original's result does not reveal them, as with a sampled token. The
-    # argument is our keys, which it accepts wherever rounding makes either decision valid.
+    # Computes the expected keys if the original's result does not reveal them, as with a sampled token. It takes our
+    # keys, and copies them wherever rounding decides whether a token is kept.
     reference_keys: Callable[[ComparableKeys], ComparableKeys] | None = None
     # Whether the call had nothing to do. Such a call is not logged as the function's first call.
     is_noop: bool = False
@@ -105,7 +105,7 @@ def call_with_fallback(
 
     With `CLUSTER_TOPK_CHECK`, this calls both functions, compares their results, and returns the original's result.
     """
-    # The ranks do not vote in compiled code, which never falls back at run time: it raises a kernel's error.
+    # Compiled code needs no `Agreement`, because it never falls back at run time. It raises a kernel's error instead.
     agreement: Agreement | None = None if torch.compiler.is_compiling() else getattr(ours, "agreement", None)
     try:
         if agreement is not None:
@@ -145,7 +145,7 @@ def call_with_fallback(
 def signature_matches(name: str, ours: Callable[..., CallOutcome], original: Callable[..., Any]) -> bool:
     """Returns whether `ours` has the same parameters as `original`, and logs a warning if it does not.
 
-    `ours` may have additional keyword-only parameters at the end, which a later patch release of the server has added.
+    `ours` may have additional keyword-only parameters at the end, to support later patch releases that add them.
     """
     our_params, original_params = _parameters(ours), _parameters(original)
     are_keywords = all(kind == inspect.Parameter.KEYWORD_ONLY for _, kind, _ in our_params[len(original_params) :])
@@ -186,7 +186,10 @@ def make_replacement(name: str, ours: Callable[..., CallOutcome], original: Call
 
 
 def _accepts_version(server: str, version: str, supported: str, caveat: str) -> bool:
-    """Returns whether `version` has the `supported` major and minor numbers, or `CLUSTER_TOPK_ANY_VERSION` is on."""
+    """Returns whether `version` has the `supported` major and minor numbers, or `CLUSTER_TOPK_ANY_VERSION` is on.
+
+    An unsupported version always causes a warning, which includes `caveat` if the version is rejected.
+    """
     if version.split(".")[:2] == supported.split("."):
         return True
     check_hint = "CLUSTER_TOPK_CHECK=1 compares each call with the original"

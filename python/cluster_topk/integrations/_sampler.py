@@ -10,7 +10,7 @@ from .._frameworks import cached_framework
 from ._log import prepare_once, sizes_to_prepare
 
 # The values that the adapters pass to `sample` as `max_k`. A smaller value is faster, but each value needs its own
-# kernels. With a larger top-k, or with a top-p over the whole vocabulary, `sample` does not sort any logits.
+# kernels. For a larger top-k they pass None. With a top-p over the whole vocabulary, `max_k` gives no speedup.
 _MAX_K_CHOICES = 64, 1024
 # How far `CLUSTER_TOPK_CHECK` lets a filter's threshold move. Sums of float32 probabilities are only this accurate.
 ROUNDING_TOLERANCE = 1e-5
@@ -22,6 +22,7 @@ def prepare_sampler(like: Any) -> None:
     def prepare() -> None:
         framework = cached_framework("like", like)
         logits = framework.allocate(like, (1, 2**13), "float32", 0)
+        # Cover vocabularies of 32,768 to 524,288 tokens, and batches of up to 8,192 rows.
         lengths = [length for length in sizes_to_prepare(2**19) if length > 30_000]
         shapes = [(rows, length) for rows in sizes_to_prepare(2**13) for length in lengths]
         # Without `max_k`, one kernel handles all shapes. With `max_k`, `sample` starts with a top-k selection, whose

@@ -29,7 +29,7 @@ def register() -> bool:
     """Registers `Sampler` with SGLang. Returns whether it has replaced at least one sampling backend."""
     if not signature_matches("the sampler", _forward, sglang_sampler.Sampler.forward):
         return False
-    # Reuse the names of SGLang's own backends. Users then need no flag, and a fallback finds a backend that it knows.
+    # Reuse the names of SGLang's own backends. Users then need no flag, and the original sampler recognises the name.
     for backend in ("flashinfer", "pytorch"):
         if backend in sglang_sampler._CUSTOM_SAMPLER_FACTORIES:
             warn_once(f"the sampling backend {backend} is left to the plugin that has replaced it")
@@ -51,7 +51,7 @@ def _groups_with_the_same_rows() -> ProcessGroups:
 class Sampler(sglang_sampler.Sampler):
     def __init__(self) -> None:
         super().__init__()
-        # Look the groups up now, because a draft model is constructed with different groups.
+        # Look the groups up now, because SGLang switches to other groups while it constructs a draft model.
         self.groups_with_the_same_rows = _groups_with_the_same_rows()
         # Load the kernels now, because the first request with a filter or a seed may arrive at any time.
         if torch.cuda.is_initialized():

@@ -24,8 +24,9 @@ def load() -> None:
 def log_table_entry(edition: int, kind: Hashable, native_args: tuple[Any, Any, Any]) -> None:
     """Logs, once for each class of indexer calls, which variant the table chooses, or how to tune the class.
 
-    `edition` changes whenever the table does. `kind` is everything that determines the call's class, except its shape.
-    `native_args` holds the arguments of `_native.select`.
+    A *class* is a set of similar calls that share a table entry, and a *variant* is a kernel with a launch
+    configuration. `edition` changes whenever the table does. `kind` is everything that determines the call's class,
+    except its shape. `native_args` holds the arguments of `_native.select`.
     """
     scores, k, *_, options = native_args[1]
     rows, width = scores.shape
@@ -56,9 +57,11 @@ def log_table_entry(edition: int, kind: Hashable, native_args: tuple[Any, Any, A
 
 def _tuning_command(status: _native.Status, dtype: str, order: str, rows: int, max_length: int, k: int) -> str:
     """Returns the instruction for tuning the class of an indexer call, which is normally a shell command."""
+    # "usual" is the table's name for the fast path. No server is known to make calls that need another path, so the
+    # command `tune` has no `--form` for them.
     if status.path != "usual":
-        # No server is known to make calls of this class, so the command `tune` has no `--form` for them.
         return "make the call within `with cluster_topk.tuning(path):`"
+    # "mapped_indices" means only a page table or index offsets. "in_kernel" means further options, such as raw indices.
     if "in_kernel" in status.options:
         form = "raw"
     elif "mapped_indices" in status.options:

@@ -30,6 +30,7 @@ from ._router import route_tokens, router_keys
 # The package of Qwen's sparse attention (QSA), and the method that calls the top-k of DeepSeek's (DSA).
 _QSA = "sglang.srt.layers.attention.qsa"
 _DSA_TRANSFORM = "sglang.srt.layers.attention.dsa.dsa_topk_backend.DSATopKBackend.topk_transform"
+# True while Qwen's indexer selects for a decode step, in which every row starts at column 0.
 _is_qwen_decoding = ContextVar("is_qwen_decoding", default=False)
 # The number of keys in the batch's longest request, or 0 if unknown. The replaced functions do not get this number as
 # an argument, so hooks on their callers store it here.

@@ -112,8 +112,8 @@ def _install(torch: Any, undo: ExitStack) -> None:
     overloads = torch.ops.aten.topk.default, torch.ops.aten.topk.values
     if tuple(str(getattr(overload, private.SCHEMA.name)) for overload in overloads) != _SCHEMAS:
         raise RuntimeError("the operator has unknown parameters")
-    # Newer versions of torch may override the kernel themselves, after they have called the entry points. The last
-    # registration wins, so import the module with their overrides first.
+    # Newer versions of torch may override the kernel themselves, later in `import torch` than the call of `patch` for
+    # `CLUSTER_TOPK=topk`. The last registration wins, so import the module with their overrides first.
     private.NEWER_KERNELS.or_else(None)
     _tuning_table.load()
     # A ROCm build also uses the dispatch key "CUDA", but its `torch.version.cuda` is None.
@@ -124,6 +124,7 @@ def _install(torch: Any, undo: ExitStack) -> None:
 
 
 def _register(torch: Any, dispatch_key: str, undo: ExitStack) -> None:
+    """Registers our kernel for one dispatch key, and the comparison with torch's if `CLUSTER_TOPK_CHECK` is on."""
     original = torch.library.get_kernel("aten::topk", dispatch_key)
     undo.callback(_native.aten_unregister)
     with warnings.catch_warnings():

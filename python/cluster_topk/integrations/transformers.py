@@ -109,6 +109,7 @@ def _sparse_attention_modules(model: Any) -> list[ModuleType]:
 
 
 def _restore_warpers(submodule: Any) -> None:
+    """Removes the `_Mark` of `submodule`, or unwraps its `_get_logits_processor` if that is an instance attribute."""
     vars(submodule).pop(_MARK_ATTRIBUTE, None)
     if getattr(vars(submodule).get(_GET_PROCESSORS), "func", None) is _with_our_warpers:
         setattr(submodule, _GET_PROCESSORS, *vars(submodule)[_GET_PROCESSORS].args)
@@ -142,7 +143,7 @@ class _Mark:
         return _Mark, (self._class,)
 
 
-# Like the original, this sorts the indices by descending score. That order is deterministic too.
+# Like the original, this sorts the indices by descending score. It ignores `deterministic`, because it always is.
 @mark_as_indexer
 def _select_topk_indices(scores: Tensor, budget: int, deterministic: bool = False) -> CallOutcome:
     k = min(budget, scores.shape[-1])
@@ -177,6 +178,8 @@ def _warper_matches(ours: Any, original: type) -> bool:
 
 
 def _warp(warper: Any, original: Callable[..., Any], input_ids: Tensor, scores: Tensor, **options: Any) -> Any:
+    """Filters `scores` with these `options` of `filter_logits`, or falls back to the warper's `original` method."""
+
     def ours(input_ids: Tensor, scores: Tensor) -> CallOutcome:
         fall_back_unless(warper.filter_value == -torch.inf, "its filter_value is not -inf")
         # A top-k warper has already raised its `top_k` to at least `min_tokens_to_keep`.

@@ -44,6 +44,7 @@ _INDEXER = "vllm.model_executor.layers.indexer_topk:SparseIndexerTopk"
 _QSA = "vllm.models.qwen4_exp.nvidia.ops.qsa_indexer"
 # The name of the attribute in which `_track_largest_top_k` stores the maximum of a tensor of top-k values.
 _LARGEST_K_ATTRIBUTE = "cluster_topk_most_k"
+# The replacements that have been installed so far.
 _installed: set[Callable[..., CallOutcome]] = set()
 # While vLLM samples a batch that is sharded across the tensor-parallel group: this process's rank in that group.
 # Otherwise None.
@@ -122,7 +123,7 @@ def _replace_sampler() -> bool:
 
 @functools.cache
 def _track_batch_sharding() -> None:
-    """Keeps `_batch_shard` up to date. vLLM's own flag is not enough: it stays set for a model that cannot shard."""
+    """Keeps `_batch_shard` up to date. vLLM's setting for sharding is unreliable, since a model may not support it."""
     module = pkgutil.resolve_name(_BATCH_SHARD)
     shard, gather = module.BatchSharder.shard_sampler_inputs, module.gather_sampler_output
 
@@ -161,7 +162,10 @@ def _track_largest_top_k() -> None:
 
 
 def _groups_with_the_same_rows(*_: Any, **__: Any) -> ProcessGroups:
-    """Returns the process groups whose ranks sample the same rows. In a sharded batch, tensor-parallel ranks do not."""
+    """Returns the process groups whose ranks sample the same rows.
+
+    These are the prefill-context-parallel group and, unless the batch is sharded, the tensor-parallel group.
+    """
     state = sys.modules.get(_PARALLEL_STATE)
     if state is None or not state.model_parallel_is_initialized():
         return ()
