@@ -1,24 +1,24 @@
-"""The entry point in `torch.backends`, which every `import torch` calls, and the words of `CLUSTER_TOPK`.
+"""The `torch.backends` entry point, which every `import torch` calls, and the parser of the variable `CLUSTER_TOPK`.
 
-It lies outside the package `cluster_topk`, whose import would cost time and could fail.
+This is a separate package, because importing `cluster_topk` would slow down every `import torch`, and could fail.
 """
 
 import os
 from collections.abc import Iterable
 
-# The first three are for the servers' adapters.
+# The words that `CLUSTER_TOPK` may list. "topk" patches `torch.topk`. The others enable the server adapters.
 PARTS = ("indexer", "sampler", "router", "topk")
 
-_reported: set[str] = set()
+_seen_words: set[str] = set()
 
 
 def words_of(variable: str) -> list[str]:
-    """Those that a value of `CLUSTER_TOPK` lists."""
+    """Splits a value of `CLUSTER_TOPK` into its comma-separated words."""
     return [word for word in map(str.strip, variable.split(",")) if word]
 
 
 def complaint(words: Iterable[str]) -> str | None:
-    """A sentence on those that name no part, if there are any."""
+    """Returns a message about the `words` that are not in `PARTS`, or None if all are valid."""
     unknown = [f"'{word}'" for word in dict.fromkeys(words) if word not in PARTS]
     if not unknown:
         return None
@@ -26,9 +26,9 @@ def complaint(words: Iterable[str]) -> str | None:
 
 
 def new_complaint(words: Iterable[str]) -> str | None:
-    """The same, but once for each word: in a server, both torch and the adapter read the variable."""
-    new = [word for word in words if word not in _reported]
-    _reported.update(new)
+    """Like `complaint`, but reports each word only once. In a server, `autoload` and the adapter both check them."""
+    new = [word for word in words if word not in _seen_words]
+    _seen_words.update(new)
     return complaint(new)
 
 
@@ -39,7 +39,7 @@ def _warn(text: str) -> None:
 
 
 def autoload() -> None:
-    """Patches `torch.topk` if `CLUSTER_TOPK` lists the part `topk`."""
+    """Patches `torch.topk` if `CLUSTER_TOPK` lists "topk", and warns about unknown words."""
     words = words_of(os.environ.get("CLUSTER_TOPK", ""))
     if text := new_complaint(words):
         _warn(text)
@@ -49,6 +49,6 @@ def autoload() -> None:
         from cluster_topk.integrations.torch import patch
 
         patch()
-    # torch's import would end with it.
+    # An exception that escaped from here would make `import torch` fail.
     except Exception as error:
         _warn(f"torch.topk is left as it is: {error!r}")

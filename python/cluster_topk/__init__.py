@@ -78,7 +78,8 @@ __all__ = [  # noqa: RUF022 (this is the order of the reference)
 __version__ = _VERSION
 __docformat__ = "google"
 
-_pickles.keep_names(globals())
+_pickles.add_to_old_modules(globals())
 
+# A forked child does not inherit the CPU engine's worker threads.
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_forget_threads)

@@ -65,13 +65,13 @@ class Merged(NamedTuple):
     """Their ids, as int64. An empty slot has the id -1."""
 
 
-def _copied(array: Any) -> Any:
+def _copy_array(array: Any) -> Any:
     framework = cached_framework("best", array)
     return framework.converted(array, framework.dtype_name(array.dtype))
 
 
-def _expect_like(best: Any, x: Any) -> None:
-    """Refuses a chunk `x` that differs from the earlier ones. `best` are the best values of those."""
+def _expect_matching_chunk(best: Any, x: Any) -> None:
+    """Raises unless the chunk `x` has the framework, dtype, rows and device of `best`, the values selected so far."""
     if cached_framework("x", x).array is not cached_framework("best.values", best).array:
         raise TypeError(f"x is of {type(x)}: it must be of {type(best)}, as the earlier chunks")
     if x.dtype != best.dtype:
@@ -108,7 +108,8 @@ class Accumulator:
         best: The results so far as a `Merged`, or None before the first chunk. `add` overwrites these arrays in place.
     """
 
-    # For pickles that lack it.
+    # Whether the chunks so far came with `ids`, or None if unknown. The native module sets it. The default
+    # is a class attribute because older pickles lack it.
     _has_ids: bool | None = None
 
     def __init__(self, k: int, *, largest: bool = True, nans: Nans = "largest", by_magnitude: bool = False) -> None:
@@ -121,7 +122,7 @@ class Accumulator:
             state = {name: value for name, value in vars(self).items() if name != "_lock"}
             # The caller reads the state later, when another `add` may be overwriting these arrays.
             if self.best is not None:
-                state["best"] = Merged(*map(_copied, self.best))
+                state["best"] = Merged(*map(_copy_array, self.best))
         return state
 
     def add(self, x: Any, *, ids: Any = None, mask: Any = None) -> Merged:
@@ -148,8 +149,8 @@ class Accumulator:
         arguments = {"ids": ids, "mask": mask, **self._arguments}
         with get_lock(self):
             if self.best is not None:
-                _expect_like(self.best[0], x)
-            # The native module also counts the chunk. Here, a KeyboardInterrupt could come between the two steps.
+                _expect_matching_chunk(self.best[0], x)
+            # The native call also advances `_columns_so_far`, so a KeyboardInterrupt cannot leave that count behind.
             self.best = best = Merged(*_native.accumulate(framework, x, arguments, self))
             framework.mark_written(best)
         return best

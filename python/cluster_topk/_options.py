@@ -2,9 +2,10 @@
 
 from typing import Any, Literal, TypedDict
 
-# The default of a parameter that is needed, unless the call gives it in another way. See `_shown_with_defaults`.
+# The default of a required parameter that a call can also supply in another form, such as `x` through `input`.
+# `_shown_with_defaults` hides this sentinel and the next one from `help`.
 REQUIRED: Any = None
-# The default of a parameter for which leaving it out differs from passing any value, for example by an error.
+# The default of a parameter whose absence must be distinguishable from every value, such as `axis`, which may be None.
 OMITTED: Any = ...
 
 Nans = Literal["largest", "smallest", "last", "by_sign_and_payload"]

@@ -1,1 +1,1 @@
-"""Older pickles name this module. `_functions/pickles.py` gives it the functions of `_functions/prepare.py`."""
+"""Older pickles look here for functions of `_functions/prepare.py`. `_functions/pickles.py` adds them on import."""

@@ -202,6 +202,7 @@ _lower_to_lax = mlir.lower_fun(_lax_top_k, multiple_results=True)
 
 
 def _lower(platform: str, context: Any, operand: Any, *, k: int, is_stable: bool, axis: int) -> Any:
+    """Lowers the primitive to one of our custom calls, or to `lax.top_k` if neither supports the call."""
     shape, dtype = context.avals_in[0].shape, context.avals_in[0].dtype
     # JAX exports only custom calls that it knows to stay compatible.
     is_exported = context.module_context.lowering_parameters.for_export
@@ -216,7 +217,7 @@ def _lower(platform: str, context: Any, operand: Any, *, k: int, is_stable: bool
     # XLA can shard a custom call only along its leading dimensions, so a call that may be sharded is transposed.
     outer, length, inner = math.prod(shape[:axis]), shape[axis], math.prod(shape[axis + 1 :])
     workspace_bytes = _native.xla_column_workspace_bytes(dtype.name, (outer, length, inner), k)
-    # JAX refuses to merge the later dimensions if one of them has an explicit mesh axis, even of a single device.
+    # JAX cannot merge the dimensions after `axis` if one has an explicit mesh axis, even with a single device.
     may_be_sharded = _automatic_device_count(context) > 1 or any(context.avals_in[0].sharding.spec[axis + 1 :])
     select: Callable[[Any], Any]
     if workspace_bytes is not None and not may_be_sharded:

@@ -19,7 +19,7 @@ def run_sparsify(framework: Framework, x: Any, arguments: dict[str, Any]) -> Any
 
 
 def run_topk_packed(framework: Framework, x: Any, arguments: dict[str, Any]) -> tuple[Any, Any, Any]:
-    """Runs `topk_packed`. Without a `size`, this waits for the number of items, and trims the results to it."""
+    """Runs `topk_packed`. Without a `size`, this synchronises to read the number of items, and trims the results."""
     if arguments["size"] is None and framework.is_capturing(x):
         raise RuntimeError("packed results need a size in a CUDA graph, which cannot wait for the number of items")
     values, indices, offsets = _native.topk_packed(framework, x, arguments)

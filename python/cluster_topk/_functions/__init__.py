@@ -1,1 +1,1 @@
-"""The public functions, one job to a file."""
+"""The public functions, and the code that sends each call down its dispatch path."""

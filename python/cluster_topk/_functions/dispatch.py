@@ -1,6 +1,7 @@
 """Describes each job, and runs it on the dispatch path that a call needs. `_torch/__init__.py` explains the paths.
 
-`topk` and `select` choose their path themselves, because building a dictionary of arguments would slow them down.
+A job is the operation behind a public function, such as `sample`. `topk` and `select` have no `Job` and choose their
+path themselves, because building a dictionary of arguments would slow them down.
 """
 
 from collections.abc import Callable
@@ -32,7 +33,7 @@ class Job(NamedTuple):
     parsers: scalars.Parsers
     direct: Callable[[], Callable[[Framework, Any, Arguments], Any]]
     gradient: Callable[[], Callable[[Any, Arguments], Any]]
-    # This function takes the `Arguments` as keywords.
+    # Unlike the other paths, the operator takes the `Arguments` as keywords.
     operator: Callable[[], Callable[..., Any]]
     # None if the job rejects a `DTensor`.
     sharded: Callable[[], Callable[["LocalCalls", Any, Arguments], Any]] | None = None
@@ -100,7 +101,7 @@ TOPK_PACKED = Job(
 
 
 def run(job: Job, first: Any, arguments: Arguments, outputs: Any = None) -> Any:
-    """Runs `job` on the array `first`.
+    """Runs `job` on its first argument, the array `first`.
 
     `outputs` holds the arrays that the caller has passed for the results. A floating-point array must come first,
     because only the first is checked for a gradient.

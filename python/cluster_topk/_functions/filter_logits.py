@@ -1,4 +1,4 @@
-"""The filters of sampling, without the draw."""
+"""`filter_logits`: applies the sampler's filters without sampling."""
 
 from typing import Any
 
@@ -50,11 +50,11 @@ def filter_logits(
             costs extra passes over the logits.
         out: The array to write the result to. It may be `logits` itself.
     """
-    counts = scalars.top_k_arguments(scalars.unwrap_integer(k), ks, max_k)
+    top_k = scalars.top_k_arguments(scalars.unwrap_integer(k), ks, max_k)
     filters = scalars.filter_arguments(temperature, min_p, top_p, top_p_among)
-    arguments = {**counts, "mask": mask, "out": out, "keep_ties": keep_ties, **filters}
+    arguments = {**top_k, "mask": mask, "out": out, "keep_ties": keep_ties, **filters}
     min_tokens = scalars.checked_min_tokens(min_tokens_to_keep)
-    # No filter removes the best token.
+    # Every filter keeps the most likely token, so a minimum of 1 needs no extra work.
     if guard_or_false(min_tokens <= 1):
         return run(FILTER_LOGITS, logits, arguments, None if out is None else (out,))
 
@@ -63,9 +63,9 @@ def filter_logits(
     min_tokens = framework.minimum(min_tokens, scalars.MAX_K)
     arguments["out"] = None
     if keep_ties:
-        arguments.update(_with_at_least(framework, logits, min_tokens, **counts))
+        arguments.update(_clamp_top_k(framework, logits, min_tokens, **top_k))
     kept = run(FILTER_LOGITS, logits, arguments)
-    # Top-p may end among equal logits, so these come without their ties.
+    # `keep_ties` applies only to top-k, and top-p may cut between equal logits, so this call keeps no extra ties.
     no_filters = scalars.filter_arguments(temperature=None, min_p=None, top_p=None, top_p_among="survivors")
     only_top_k = {**arguments, **no_filters, "k": min_tokens, "ks": None, "max_k": None, "keep_ties": False}
     best = run(FILTER_LOGITS, logits, only_top_k)
@@ -73,20 +73,20 @@ def filter_logits(
         union = framework.module.where(best < kept, kept, best)
     if out is None:
         return union
-    # Without a filter this checks `out`, and copies to it.
+    # A call without filters validates `out` and copies `union` into it.
     return filter_logits(union, out=out)
 
 
-def _with_at_least(framework: Framework, logits: Any, least: int, k: Any, ks: Any, max_k: Any) -> dict[str, Any]:
-    """These three by name, with every count below `least` raised to it. Those that turn top-k off stay."""
+def _clamp_top_k(framework: Framework, logits: Any, min_k: int, k: Any, ks: Any, max_k: Any) -> dict[str, Any]:
+    """Returns `k`, `ks` and `max_k` by name, clamped to at least `min_k`. Values below 1 turn top-k off, and stay."""
     if scalars.is_integer(k) and not guard_or_false(k <= 0):
         framework.assume(k > 0)
-        k = framework.maximum(k, least)
+        k = framework.maximum(k, min_k)
     if isinstance(ks, (list, tuple)):
         ks = framework.listed(logits, "ks", ks, "int64")
     if issubclass(type(ks), framework.array) and "int" in framework.dtype_name(ks.dtype):
         framework.expect_readable("ks", ks)
         with framework.device_context(ks):
-            wide = framework.converted(ks, "int64")
-            ks = framework.module.where((wide < 1) | (wide >= least), wide, least)
-    return {"k": k, "ks": ks, "max_k": None if max_k is None else framework.maximum(max_k, least)}
+            int64_ks = framework.converted(ks, "int64")
+            ks = framework.module.where((int64_ks < 1) | (int64_ks >= min_k), int64_ks, min_k)
+    return {"k": k, "ks": ks, "max_k": None if max_k is None else framework.maximum(max_k, min_k)}

@@ -1,4 +1,4 @@
-"""The modules of the dispatch paths that import torch. Each is loaded by the first call that takes its path."""
+"""Imports the module of each dispatch path on first use, because these modules import torch."""
 
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
@@ -7,14 +7,14 @@ __all__ = ["paths"]
 
 
 class _LazyPaths:
-    # An import statement in every call would be a noticeable part of a small call.
+    # This property is cached, because running the import statement each time would noticeably slow down a small call.
     @cached_property
     def gradient(self) -> Any:
         from .._torch import gradient
 
         return gradient
 
-    # `torch.compile` traces these two, so they must not depend on a cache that changes between calls.
+    # `torch.compile` traces `sharded` and `operators`, so they must not depend on a cache that changes between calls.
     @property
     def sharded(self) -> Any:
         from .._torch import sharded

@@ -1,4 +1,4 @@
-"""The best log-probabilities of each row."""
+"""`log_softmax_topk`: the largest log-probabilities of each row."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""Masks from booleans and from token ids. They are made on the device of their argument."""
+"""`pack_mask` and `token_mask`: build packed bitmasks from booleans or token ids, on the device of the input."""
 
 from typing import Any
 
@@ -9,7 +9,7 @@ from .._arguments.scalars import any_integer, converts_to, expect_readable, wron
 from .._frameworks import get_framework
 from .._torch.probes import guard_or_false
 
-_UNEVEN = "tokens is a list whose parts differ in shape: only the last dimension may"
+_SHAPE_MISMATCH = "tokens is a list whose parts differ in shape: only the last dimension may"
 
 
 def pack_mask(allowed: Any) -> Any:
@@ -39,29 +39,33 @@ def pack_mask(allowed: Any) -> Any:
     return words(framework, allowed)
 
 
-def _listed_words(tokens: Any, shape: list[int], length: int, allowed: bool) -> Words:
-    """Nested lists of words for those of tokens. Their rows may differ in length."""
+def _mask_from_lists(tokens: Any, shape: list[int], length: int, allowed: bool) -> Words:
+    """Runs `token_mask` on nested lists of integers, and returns nested lists of int32 words.
+
+    `tokens` must have the given `shape`, except in the last dimension, where the rows may differ in length.
+    """
     if not isinstance(tokens, (list, tuple)) or (len(shape) > 1 and len(tokens) != shape[0]):
-        raise ValueError(_UNEVEN)
+        raise ValueError(_SHAPE_MISMATCH)
     if len(shape) > 1:
-        return Words([_listed_words(row, shape[1:], length, allowed) for row in tokens])
-    others = 0 if allowed else -1
-    row = [others] * (length // 32)
+        return Words([_mask_from_lists(row, shape[1:], length, allowed) for row in tokens])
+    initial_word = 0 if allowed else -1
+    row = [initial_word] * (length // 32)
     if length % 32:
-        row.append(others & ((1 << length % 32) - 1))
+        # The bits past the end of the row are 0.
+        row.append(initial_word & ((1 << length % 32) - 1))
     for token in tokens:
         if not converts_to("int64", token):
             raise wrong_leaf("tokens", "int64", type(token))
         if 0 <= int(token) < length:
             word, bit = divmod(int(token), 32)
             # The highest bit of an int32 is its sign.
-            value = 1 << bit if bit < 31 else -(1 << 31)
-            row[word] = row[word] | value if allowed else row[word] & ~value
+            bit_value = 1 << bit if bit < 31 else -(1 << 31)
+            row[word] = row[word] | bit_value if allowed else row[word] & ~bit_value
     return Words(row)
 
 
-def _stacked_words(tokens: Any, like: Any, length: int, allowed: bool) -> Any:
-    """One array of words for a list that holds arrays of tokens, such as `like`."""
+def _mask_from_arrays(tokens: Any, like: Any, length: int, allowed: bool) -> Any:
+    """Runs `token_mask` on each part of the list `tokens`, and stacks the masks. `like` is an array in that list."""
     framework = get_framework("tokens", like)
     parts = [token_mask(part, length, allowed=allowed) for part in tokens]
     parts = [framework.listed(like, "tokens", part, "int32") if isinstance(part, list) else part for part in parts]
@@ -71,7 +75,7 @@ def _stacked_words(tokens: Any, like: Any, length: int, allowed: bool) -> Any:
         if getattr(part, "device", None) != getattr(like, "device", None):
             raise ValueError(f"tokens has parts on {like.device} and on {part.device}: they must be on one device")
         if part.shape != parts[0].shape:
-            raise ValueError(_UNEVEN)
+            raise ValueError(_SHAPE_MISMATCH)
     with framework.device_context(like):
         return framework.concatenated([part[None] for part in parts], 0)
 
@@ -104,8 +108,8 @@ def token_mask(tokens: Any, length: int, *, allowed: bool) -> Any:
     if isinstance(tokens, (list, tuple)):
         arrays = [leaf for leaf in flatten_list(tokens) if nested_shape(leaf)]
         if arrays:
-            return _stacked_words(tokens, arrays[0], length, bool(allowed))
-        return _listed_words(tokens, nested_shape(tokens), length, bool(allowed))
+            return _mask_from_arrays(tokens, arrays[0], length, bool(allowed))
+        return _mask_from_lists(tokens, nested_shape(tokens), length, bool(allowed))
     framework = get_framework("tokens", tokens)
     framework.expect_readable("tokens", tokens)
     if "int" not in framework.dtype_name(tokens.dtype):
@@ -115,9 +119,9 @@ def token_mask(tokens: Any, length: int, *, allowed: bool) -> Any:
     if framework.is_plain_on_cpu(tokens):
         return _native.token_mask(framework, tokens, length, bool(allowed))
     framework.assume(length >= 0)
-    # To drop the tokens outside the row would wait for the device. So they go to a spare place, which is cut off.
+    # Filtering out the out-of-range tokens would synchronise, so they go to an extra column that is then sliced off.
     with framework.device_context(tokens):
-        places = framework.converted(tokens, "int64")
-        places = framework.module.where((places < 0) | (places >= length), length, places)
-        marks = framework.allocate(tokens, (*tokens.shape[:-1], length + 1), "bool", not allowed)
-        return words(framework, framework.put(marks, places, bool(allowed))[..., :length])
+        columns = framework.converted(tokens, "int64")
+        columns = framework.module.where((columns < 0) | (columns >= length), length, columns)
+        is_allowed = framework.allocate(tokens, (*tokens.shape[:-1], length + 1), "bool", not allowed)
+        return words(framework, framework.put(is_allowed, columns, bool(allowed))[..., :length])

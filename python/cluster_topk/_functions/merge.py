@@ -1,4 +1,4 @@
-"""Merges the results of several selections."""
+"""`merge`: combines the results of several selections."""
 
 from collections.abc import Sequence
 from typing import Any, overload
@@ -11,7 +11,7 @@ from .._options import REQUIRED, Nans
 from .._sparse import Packed
 from .._torch.probes import guard_or_false
 from .dispatch import MERGE, run
-from .parts import is_list_of_arrays, joined
+from .parts import is_list_of_arrays, stack_arguments
 
 
 @overload
@@ -108,7 +108,7 @@ def merge(
             ids = [result[1] for result in values]
             values = [result[0] for result in values]
     if ids is None or k is None:
-        # A number in the place of `ids` was meant as `k`.
+        # An integer in the position of `ids` was meant as `k`, so it is `ids` that is missing.
         missing = "ids" if k is not None or isinstance(ids, int) else "k"
         raise TypeError(f"{missing} is missing: write merge(values, ids, k, …), or merge(results, k, …) for results")
     expect_one_k(k)
@@ -121,42 +121,43 @@ def merge(
         id_offsets = None
     arguments = {"k": k, "id_offsets": id_offsets, "largest": largest, "nans": nans, "by_magnitude": by_magnitude}
     if type(dim) is int and dim == -1:
-        return _along_the_last(values, ids, arguments)
-    return _along(dim, values, ids, arguments)
+        return _merge_along_last_dim(values, ids, arguments)
+    return _merge_along_dim(dim, values, ids, arguments)
 
 
-def _along_the_last(values: Any, ids: Any, arguments: dict[str, Any]) -> Merged:
-    values, arguments["ids"], arguments["id_offsets"] = joined(values, ids, arguments["id_offsets"])
+def _merge_along_last_dim(values: Any, ids: Any, arguments: dict[str, Any]) -> Merged:
+    values, arguments["ids"], arguments["id_offsets"] = stack_arguments(values, ids, arguments["id_offsets"])
     return Merged(*run(MERGE, values, arguments))
 
 
-def _along(dim: Any, values: Any, ids: Any, arguments: dict[str, Any]) -> Merged:
+def _merge_along_dim(dim: Any, values: Any, ids: Any, arguments: dict[str, Any]) -> Merged:
+    """Moves the dimension `dim` of each part to the end, merges the parts, and moves the dimension back."""
     is_list = isinstance(values, (list, tuple))
     first = values[0] if is_list else values
     framework = get_framework("values[0]" if is_list else "values", first)
-    dim, dimensions = any_integer("dim", dim), max(len(first.shape) - (0 if is_list else 1), 1)
-    if not -dimensions <= dim < dimensions:
-        raise IndexError(f"dim is {dim}: it must be from {-dimensions} to {dimensions - 1}")
-    # Counted from the end, it is the same in a part and in a stack of them.
-    dim = dim % dimensions - dimensions
+    dim, part_ndim = any_integer("dim", dim), max(len(first.shape) - (0 if is_list else 1), 1)
+    if not -part_ndim <= dim < part_ndim:
+        raise IndexError(f"dim is {dim}: it must be from {-part_ndim} to {part_ndim - 1}")
+    # A negative `dim` means the same dimension in a single part and in a stack of parts.
+    dim = dim % part_ndim - part_ndim
     if dim == -1:
-        return _along_the_last(values, ids, arguments)
+        return _merge_along_last_dim(values, ids, arguments)
 
-    def moved(name: str, x: Any) -> Any:
-        # The later steps say what is wrong with anything else.
+    def dim_last(name: str, x: Any) -> Any:
+        # An invalid argument passes through unchanged, so that the later checks report it.
         has_dim = issubclass(type(x), framework.array) and len(x.shape) >= -dim
         return framework.moved_last(framework.readable(name, x), dim) if has_dim else x
 
     if isinstance(ids, (list, tuple)) and not is_list_of_arrays(ids):
         ids = framework.listed(first, "ids", ids, "int64")
-    values = [moved("a part of values", part) for part in values] if is_list else moved("values", values)
-    ids = [moved("a part of ids", part) for part in ids] if is_list_of_arrays(ids) else moved("ids", ids)
-    views = [framework.move_dim(result, -1, dim) for result in _along_the_last(values, ids, arguments)]
+    values = [dim_last("a part of values", part) for part in values] if is_list else dim_last("values", values)
+    ids = [dim_last("a part of ids", part) for part in ids] if is_list_of_arrays(ids) else dim_last("ids", ids)
+    views = [framework.move_dim(result, -1, dim) for result in _merge_along_last_dim(values, ids, arguments)]
     return Merged(*[framework.converted(view, framework.dtype_name(view.dtype)) for view in views])
 
 
 def _expect_parts(values: Sequence[Any]) -> None:
-    """Refuses a list that `merge` cannot take for parts. A packed result of a single row is one like any other."""
+    """Rejects an empty list, a bare `Packed`, and `Packed` parts with several rows. One packed row is a valid part."""
     if not values:
         raise ValueError("values is an empty list: it must have at least one part")
     has_packed_rows = any(isinstance(part, Packed) and part.offsets.shape[0] > 2 for part in values)

@@ -1,7 +1,7 @@
-"""A pickle names the module of each class and function in it. These names stay, wherever the code moves.
+"""Keeps older pickles loadable. A pickle refers to each class and function by its module and name.
 
-A function only has to be found under its old name. A public class must still be defined in its old module: `torch.load`
-compares the classes that it may make by their `__module__`, and `inspect` and `typing` look for their source there.
+A function that has moved only needs an alias in its old module. A public class must stay defined in its old module:
+`torch.load` matches its allowed classes by `__module__`, and `inspect` and `typing` look for the class's source there.
 """
 
 from collections.abc import Mapping
@@ -9,7 +9,7 @@ from typing import Any
 
 from .. import _jobs, _masks, _prepare, _sparse, _topk
 
-_FUNCTIONS = {
+_FUNCTIONS_BY_OLD_MODULE = {
     _topk: ["plan", "select", "topk"],
     _jobs: ["filter_logits", "merge", "route", "sample"],
     _sparse: ["sparsify", "topk_packed"],
@@ -18,6 +18,7 @@ _FUNCTIONS = {
 }
 
 
-def keep_names(public: Mapping[str, Any]) -> None:
-    for module, names in _FUNCTIONS.items():
+def add_to_old_modules(public: Mapping[str, Any]) -> None:
+    """Adds each moved function to its old module. `public` is the package's namespace."""
+    for module, names in _FUNCTIONS_BY_OLD_MODULE.items():
         vars(module).update({name: public[name] for name in names})

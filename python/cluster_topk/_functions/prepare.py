@@ -1,4 +1,4 @@
-"""Which kernels calls use, and their loading ahead of the calls."""
+"""The process-wide launch settings, and `prepare`, which loads kernels in advance."""
 
 import sys
 from typing import Any
@@ -7,9 +7,9 @@ from .. import _native
 from .._torch.probes import current_gpu
 
 
-def _ordinal(device: Any) -> Any:
-    """The number of a GPU, or None for the CPU."""
-    if hasattr(device, "id"):  # of CuPy
+def _gpu_index(device: Any) -> Any:
+    """Returns the index of the GPU that `device` names, or None for the CPU. "cuda" means the current GPU."""
+    if hasattr(device, "id"):  # a CuPy device
         return device.id
     if hasattr(device, "__index__"):
         return device
@@ -20,8 +20,8 @@ def _ordinal(device: Any) -> Any:
         raise ValueError(f"device is '{device}': it must be 'cpu', 'cuda', 'cuda:N', the number of a GPU, or a device")
     if number:
         return int(number)
-    if (of_torch := current_gpu()) is not None:
-        return of_torch
+    if (torch_gpu := current_gpu()) is not None:
+        return torch_gpu
     if cupy := sys.modules.get("cupy"):
         return cupy.cuda.Device().id
     return 0
@@ -107,4 +107,4 @@ def prepare(dtype: Any, device: Any) -> None:
         dtype: The dtype of the keys or logits, from PyTorch, NumPy or CuPy, or its name.
         device: A PyTorch or CuPy device, its name, or the number of a GPU. "cuda" means the current GPU.
     """
-    _native.prepare(getattr(dtype, "__name__", str(dtype)).removeprefix("torch."), _ordinal(device))
+    _native.prepare(getattr(dtype, "__name__", str(dtype)).removeprefix("torch."), _gpu_index(device))

@@ -1,8 +1,9 @@
 """Checks the ranges of the values in list arguments, before the lists become arrays on a GPU.
 
 The CPU engine rejects a value that is out of range, but a kernel can only clamp it. This module describes the call to
-the native `check_numbers`, which raises the CPU engine's error. The sharded path uses the same checks on the CPU, and
-passes the values of its tensors as `known`.
+the native `check_numbers`, which raises the CPU engine's error. An argument's *description* is its shape, and its
+flattened values if the host can read them. The sharded path uses the same checks on the CPU, and passes the
+descriptions of its tensors as `known`.
 """
 
 from collections.abc import Mapping, Sequence
@@ -23,7 +24,8 @@ _ARRAYS = (
 
 
 def has_list(arguments: Mapping[str, Any]) -> bool:
-    for name in arguments:  # noqa: SIM110  Every call with options passes here, and a generator shows in its time.
+    # `any` with a generator would be slower, and every GPU call with options runs this function.
+    for name in arguments:  # noqa: SIM110
         if isinstance(arguments[name], (list, tuple)):
             return True
     return False
@@ -34,9 +36,12 @@ def _is_on_host(leaf: Any) -> bool:
     return has_host_memory and is_readable(leaf)
 
 
-def _numbers(given: Sequence[Any]) -> list[Any] | None:
-    """The elements of a list, flat, and those of the arrays in it. Compiled code cannot read the latter."""
-    leaves = flatten_list(given)
+def _flat_values(nested: Sequence[Any]) -> list[Any] | None:
+    """Flattens a nested list, including any arrays in it, or returns None if the host cannot read every value.
+
+    Compiled code cannot read the arrays, even if they are on the CPU.
+    """
+    leaves = flatten_list(nested)
     if all(isinstance(leaf, (int, float)) or is_symbol(leaf) for leaf in leaves):
         return leaves
     if is_compiling() or not all(isinstance(leaf, (int, float)) or _is_on_host(leaf) for leaf in leaves):
@@ -44,17 +49,19 @@ def _numbers(given: Sequence[Any]) -> list[Any] | None:
     return flatten_list([leaf if isinstance(leaf, (int, float)) else leaf.tolist() for leaf in leaves])
 
 
-def _array(framework: Framework, name: str, given: Any) -> tuple[list[int], list[Any] | None]:
-    if not isinstance(given, (list, tuple)):
-        # An array without dimensions may lie on the GPU.
-        given = given if issubclass(type(given), framework.array) else unwrap_integer(given)
-        return nested_shape(given), [given] if is_integer(given) else None
+def _describe(framework: Framework, name: str, value: Any) -> tuple[list[int], list[Any] | None]:
+    """Returns the shape of the argument `name`, and its flattened values if it is an integer or a readable list."""
+    if not isinstance(value, (list, tuple)):
+        # Do not read the framework's own zero-dimensional arrays, because they may be on the GPU.
+        value = value if issubclass(type(value), framework.array) else unwrap_integer(value)
+        return nested_shape(value), [value] if is_integer(value) else None
     # The check does not look at the bits of a mask.
-    return nested_shape(given), None if name == "mask" else _numbers(given)
+    return nested_shape(value), None if name == "mask" else _flat_values(value)
 
 
-def _check(framework: Framework, x: Any, shape: Sequence[int], index_dtype: str, described: Descriptions) -> None:
-    has_tensors = any(is_tensor(numbers) for _, numbers in described.values())
+def _run_check(framework: Framework, x: Any, shape: Sequence[int], index_dtype: str, described: Descriptions) -> None:
+    """Runs `check_numbers`, in a form that torch can trace if necessary. `index_dtype` is "" for float arguments."""
+    has_tensors = any(is_tensor(values) for _, values in described.values())
     if is_tensor(x) and (is_compiling() or has_tensors or framework.dispatch_path(x, None) == "operator"):
         from .._torch.operators.range_check import check_in_trace
 
@@ -66,25 +73,25 @@ def _check(framework: Framework, x: Any, shape: Sequence[int], index_dtype: str,
 def check_selection(
     framework: Framework, x: Any, arguments: Mapping[str, Any], known: Descriptions | None = None
 ) -> None:
-    """Checks a call of `topk`, `select`, `sparsify` or `topk_packed`. Only the last lacks `dim` in its `arguments`."""
+    """Checks a call of `topk`, `select`, `sparsify` or `topk_packed`. `topk_packed` has no `dim`, so 0 is assumed."""
     arguments = {"dim": 0, **arguments}
     if arguments["dim"] is None:
         return
     described: Descriptions = {
-        name: _array(framework, name, arguments[name]) for name in _ARRAYS if arguments.get(name) is not None
+        name: _describe(framework, name, arguments[name]) for name in _ARRAYS if arguments.get(name) is not None
     }
     for name in _INTEGERS:
         if arguments.get(name) is not None:
-            described[name] = _array(framework, name, unwrap_integer(arguments[name]))
-    skips = arguments.get("skip_negative_infinity")
+            described[name] = _describe(framework, name, unwrap_integer(arguments[name]))
+    skip_negative_infinity = arguments.get("skip_negative_infinity")
     described["mask has words"] = [], [int(has_words(framework, arguments.get("mask")))]
-    described["skip_negative_infinity"] = [], [int(is_bool(skips) and bool(skips))]
+    described["skip_negative_infinity"] = [], [int(is_bool(skip_negative_infinity) and bool(skip_negative_infinity))]
     try:
-        name = "int64" if arguments.get("index_dtype") is None else framework.dtype_name(arguments["index_dtype"])
+        dtype = "int64" if arguments.get("index_dtype") is None else framework.dtype_name(arguments["index_dtype"])
     except TypeError:
-        # The native module says what is wrong with it.
+        # The call itself will reject this `index_dtype`.
         return
-    _check(framework, x, x.shape, name, {**described, **(known or {})})
+    _run_check(framework, x, x.shape, dtype, {**described, **(known or {})})
 
 
 def check_filters(
@@ -93,21 +100,23 @@ def check_filters(
     """Checks a call of `sample`, `filter_logits` or `log_softmax_topk`."""
     known = known or {}
 
-    def has_numbers(name: str) -> bool:
+    def has_values(name: str) -> bool:
         return name in known or isinstance(arguments.get(name), (list, tuple))
 
     def check(index_dtype: str, names: Sequence[str], shape: Sequence[int] = logits.shape) -> None:
-        described = {name: known[name] if name in known else _array(framework, name, arguments[name]) for name in names}
-        _check(framework, logits, shape, index_dtype, described)
+        described = {
+            name: known[name] if name in known else _describe(framework, name, arguments[name]) for name in names
+        }
+        _run_check(framework, logits, shape, index_dtype, described)
 
     # A scalar is checked as the argument of a single row.
     scalars = [name for name in FLOAT_PARAMETERS if name in known and not known[name][0]]
     if scalars:
         check("", scalars, logits.shape[-1:])
-    floats = [name for name in FLOAT_PARAMETERS if has_numbers(name) and name not in scalars]
+    floats = [name for name in FLOAT_PARAMETERS if has_values(name) and name not in scalars]
     if floats:
         check("", floats)
-    if has_numbers("ks") and arguments.get("max_k") is not None:
+    if has_values("ks") and arguments.get("max_k") is not None:
         check("int32", ("ks", "max_k"))
-    if has_numbers("ids"):
+    if has_values("ids"):
         check("int32", ("ids", "id_offset"))

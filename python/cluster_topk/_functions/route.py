@@ -1,4 +1,4 @@
-"""Routes tokens to experts."""
+"""`route`: chooses the experts of each token in a mixture-of-experts layer."""
 
 from functools import partial
 from typing import Any, Literal
@@ -82,5 +82,6 @@ def route(
         from .._torch.calls.routing import route_with_tensor_as_scale
 
         return Routed(*route_with_tensor_as_scale(partial(run, ROUTE), logits, arguments))
+    # `run` checks only the first output for a gradient.
     weights_first = out[::-1] if isinstance(out, tuple) else None
     return Routed(*run(ROUTE, logits, arguments, weights_first))

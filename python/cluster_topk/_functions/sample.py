@@ -1,4 +1,4 @@
-"""Draws tokens from logits."""
+"""`sample`: samples tokens from logits."""
 
 from typing import Any, overload
 

@@ -1,4 +1,4 @@
-"""Zeros in place of all but the selected keys."""
+"""`sparsify`: sets all but the selected keys to zero."""
 
 from typing import Any
 
@@ -43,6 +43,7 @@ def sparsify(
         flags: Whether to return booleans instead, which are true for the elements that are kept.
         out: The array to write the result to. It may be `x` itself.
     """
+    # As in `topk`, `axis=None` is ignored if `dim` is not -1.
     if axis is not OMITTED and (axis is not None or dim == -1):
         if dim != -1:
             raise TypeError("dim and axis are the same argument: give one of them")

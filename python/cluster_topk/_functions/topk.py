@@ -1,4 +1,4 @@
-"""The selection."""
+"""`topk`, `select` and `plan`."""
 
 import math
 from collections.abc import Callable
@@ -19,13 +19,16 @@ if TYPE_CHECKING:
     from typing_extensions import Unpack
 
 
-# Makes a `TopK` in half the time of its constructor.
+# Creates a named tuple such as `TopK` in half the time of its constructor.
 _new_tuple = tuple.__new__
-_RESULTS = Selected._fields
+_OUTPUT_NAMES = Selected._fields
 
 
 def _resolve_aliases(x: Any, dim: int | None, input: Any, axis: int | None, options: Any) -> tuple[Any, int]:
-    """`x` and `dim`, which the caller may have given as `input` and `axis`. None for both flattens `x` and the mask."""
+    """Returns `x` and `dim`, which the caller may have passed as `input` and `axis`.
+
+    If the resulting dimension is None, this flattens `x`, and replaces the mask in `options` with a flattened one.
+    """
     if x is not None and input is not None:
         raise TypeError("x and input are the same argument: give one of them")
     x = x if input is None else input
@@ -44,13 +47,13 @@ def _resolve_aliases(x: Any, dim: int | None, input: Any, axis: int | None, opti
     return framework.flattened("x", x), -1
 
 
-def _given(indices: Any, raw_indices: Any) -> Any:
-    """The one that has the dtype of both, if either is an array."""
+def _index_array(indices: Any, raw_indices: Any) -> Any:
+    """Returns an index output that is an array, if there is one. Its dtype is the index dtype of the call."""
     return indices if hasattr(indices, "dtype") else raw_indices
 
 
 def _check_options(framework: Framework, x: Any, k: int, dim: int, options: Any, values: Any, indices: Any) -> None:
-    """Makes the checks that all dispatch paths need. `values` and `indices` are True, False or output arrays."""
+    """Runs the checks that all dispatch paths need. `values` and `indices` are True, False or output arrays."""
     if "mask" in options:
         expect_unambiguous_words(framework, x, dim, options)
     if framework.is_on_gpu(x) and has_list(options):
@@ -65,7 +68,7 @@ def _check_options(framework: Framework, x: Any, k: int, dim: int, options: Any,
 def _run_sharded(
     function: Callable[..., Any], x: Any, k: int, dim: int, largest: bool, sorted: bool, outputs: Any, options: Any
 ) -> Any:
-    """Runs `function`, which is `topk` or `select`, on a `DTensor`. `outputs` are its keywords for the results."""
+    """Runs `function`, which is `topk` or `select`, on a `DTensor`. `outputs` holds its output arguments by name."""
     arguments = parse(SELECTION_PARSERS, {"k": k, "dim": dim, "largest": largest, "sorted": sorted, **options})
     return paths.sharded.select(function, select, check_selection, x, outputs, arguments)
 
@@ -291,23 +294,24 @@ def select(
     """
     if axis is not OMITTED or dim is None:
         x, dim = _resolve_aliases(x, dim, None, axis, options)
-    wanted = values, indices, raw_indices, item_counts, kth_values, better_counts, tie_counts
-    are_values_given = type(values) is not bool
-    path, framework = path_and_framework("x", x, wanted if are_values_given else None)
+    outputs = values, indices, raw_indices, item_counts, kth_values, better_counts, tie_counts
+    has_values_array = type(values) is not bool
+    path, framework = path_and_framework("x", x, outputs if has_values_array else None)
     if options:
+        # `fill_value` can appear in `kth_values` as well as in `values`.
         _check_options(
-            framework, x, k, dim, options, kth_values if values is False else values, _given(indices, raw_indices)
+            framework, x, k, dim, options, kth_values if values is False else values, _index_array(indices, raw_indices)
         )
     if path == "direct":
-        results = _native.select(framework, (x, k, dim, largest, sorted, options), wanted)
-        framework.mark_written([array for array, given in zip(results, wanted, strict=True) if array is given])
+        results = _native.select(framework, (x, k, dim, largest, sorted, options), outputs)
+        framework.mark_written([result for result, output in zip(results, outputs, strict=True) if result is output])
     elif path == "gradient":
-        results = paths.gradient.select(x, k, dim, largest, sorted, wanted, options)
+        results = paths.gradient.select(x, k, dim, largest, sorted, outputs, options)
     elif path == "sharded":
-        outputs = dict(zip(_RESULTS, wanted, strict=True))
-        return Selected(*_run_sharded(select, x, k, dim, largest, sorted, outputs, options))
+        named_outputs = dict(zip(_OUTPUT_NAMES, outputs, strict=True))
+        return Selected(*_run_sharded(select, x, k, dim, largest, sorted, named_outputs, options))
     else:
-        return Selected(*paths.operators.select(x, k, dim, largest, sorted, wanted, options))
+        return Selected(*paths.operators.select(x, k, dim, largest, sorted, outputs, options))
     return _new_tuple(Selected, results)
 
 
@@ -388,15 +392,16 @@ def plan(
     """
     x, dim = _resolve_aliases(x, dim, input, axis, options)
     keywords = values, indices, raw_indices, item_counts, kth_values, better_counts, tie_counts
-    wanted = None
+    outputs = None
     if any(keyword is not None for keyword in keywords):
         if out is not None:
             raise TypeError("out is an argument of topk, and the keywords of results are those of select: give either")
+        # These are the defaults of `select`.
         defaults = True, True, False, False, False, False, False
-        wanted = tuple(default if given is None else given for given, default in zip(keywords, defaults, strict=True))
+        outputs = tuple(default if value is None else value for value, default in zip(keywords, defaults, strict=True))
     framework = cached_framework("x", x)
-    index_output = out[-1] if isinstance(out, tuple) and out else _given(indices, raw_indices)
-    _check_options(framework, x, k, dim, options, False, index_output)
-    text = _native.plan(framework, (x, k, dim, largest, sorted, options), out, wanted)
+    index_output = out[-1] if isinstance(out, tuple) and out else _index_array(indices, raw_indices)
+    _check_options(framework, x, k, dim, options, values=False, indices=index_output)
+    text = _native.plan(framework, (x, k, dim, largest, sorted, options), out, outputs)
     print(text, file=file)
     return text

@@ -1,4 +1,4 @@
-"""The items of ragged rows, one after another."""
+"""`topk_packed`: selects from ragged rows, and concatenates the results."""
 
 from typing import Any
 
@@ -9,8 +9,8 @@ from .._options import Nans, Order, TieBreak
 from .._sparse import Packed
 from .dispatch import TOPK_PACKED, run
 
-# With the largest index that each holds.
-_INDEX_DTYPES = {"int64": 2**63 - 1, "int32": 2**31 - 1, "uint32": 2**32 - 2}
+# The largest index of each supported dtype. uint32 reserves 2**32 - 1 for padding.
+_MAX_INDEX = {"int64": 2**63 - 1, "int32": 2**31 - 1, "uint32": 2**32 - 2}
 
 
 def topk_packed(
@@ -62,19 +62,19 @@ def topk_packed(
         "by_magnitude": by_magnitude,
         "nans": nans,
         "tie_break": tie_break,
-        "order": _order(order, flag("sorted", sorted)),
+        "order": _resolve_order(order, flag("sorted", sorted)),
         "global_indices": global_indices,
     }
     if mask is not None:
         expect_unambiguous_words(get_framework("x", x), x, -1, arguments)
-    dtype = "int64" if index_dtype is None else _index_dtype(index_dtype, x, global_indices)
-    found = Packed(*run(TOPK_PACKED, x, arguments))
+    dtype = "int64" if index_dtype is None else _checked_index_dtype(index_dtype, x, global_indices)
+    packed = Packed(*run(TOPK_PACKED, x, arguments))
     if dtype == "int64":
-        return found
-    return Packed(found.values, get_framework("x", x).converted(found.indices, dtype), found.offsets)
+        return packed
+    return Packed(packed.values, get_framework("x", x).converted(packed.indices, dtype), packed.offsets)
 
 
-def _order(order: str | None, is_sorted: bool) -> str:
+def _resolve_order(order: str | None, is_sorted: bool) -> str:
     if order is None:
         return "stable_sorted" if is_sorted else "unsorted"
     if not is_sorted and order != "unsorted":
@@ -82,14 +82,15 @@ def _order(order: str | None, is_sorted: bool) -> str:
     return order
 
 
-def _index_dtype(given: Any, x: Any, are_global: bool) -> str:
+def _checked_index_dtype(index_dtype: Any, x: Any, global_indices: bool) -> str:
+    """Returns the name of `index_dtype`, after checking that it is supported and can hold the indices."""
     framework = get_framework("x", x)
     try:
-        name = framework.dtype_name(given)
+        name = framework.dtype_name(index_dtype)
     except TypeError:
-        raise wrong_type("index_dtype", given, "a dtype of the framework of the arrays") from None
-    if name not in _INDEX_DTYPES:
-        raise ValueError(f"index_dtype is '{name}': it must be one of {', '.join(_INDEX_DTYPES)}")
-    if are_global and x.shape and x.shape[0] - 1 > _INDEX_DTYPES[name]:
+        raise wrong_type("index_dtype", index_dtype, "a dtype of the framework of the arrays") from None
+    if name not in _MAX_INDEX:
+        raise ValueError(f"index_dtype is '{name}': it must be one of {', '.join(_MAX_INDEX)}")
+    if global_indices and x.shape and x.shape[0] - 1 > _MAX_INDEX[name]:
         raise ValueError(f"index_dtype is {name}: it cannot hold the global indices of {x.shape[0]} keys")
     return name
