@@ -1,4 +1,7 @@
-"""The operator path: torch's operators, and the calls that go through them. Imported when a call first needs one."""
+"""The operator path: the package's custom torch operators, and the functions that call them.
+
+This subpackage is imported, and the operators are registered, when a call first needs one.
+"""
 
 from . import range_check  # noqa: F401  Exported programs may contain its operator.
 from .log_softmax import log_softmax_topk

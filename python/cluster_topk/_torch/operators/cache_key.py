@@ -1,7 +1,7 @@
-"""Makes a change of the package's source miss torch's compile cache.
+"""Invalidates torch's compile cache when the package's source changes.
 
-The cache's key has the operators that a program calls, and its value the derivatives that were traced from our source.
-So it would keep a derivative that an upgrade has mended.
+The cache key only names the operators that a program calls, but the cached value contains derivatives that were traced
+from our source. A cached program would therefore keep a wrong derivative even after an upgrade has fixed it.
 """
 
 from functools import cache
@@ -15,32 +15,35 @@ from ..._helpers.versions import is_before
 from .. import private
 
 
-def _sources(folder: Any) -> list[bytes]:
-    found = []
+def _read_sources(folder: Any) -> list[bytes]:
+    sources = []
     for entry in sorted(folder.iterdir(), key=lambda entry: entry.name):
         if entry.is_dir():
-            found += _sources(entry)
+            sources += _read_sources(entry)
         elif entry.name.endswith(".py"):
-            found.append(entry.read_bytes())
-    return found
+            sources.append(entry.read_bytes())
+    return sources
 
 
 @cache
-def _tag() -> str:
-    return "+cluster_topk-" + sha256(b"\0".join(_sources(files("cluster_topk")))).hexdigest()
+def _source_tag() -> str:
+    return "+cluster_topk-" + sha256(b"\0".join(_read_sources(files("cluster_topk")))).hexdigest()
 
 
 def add_source_to_cache_key() -> None:
-    """For each trace, since a program may set its own tag, and newer versions of torch have one for each thread."""
+    """Adds a hash of the package's source to the key of torch's compile cache.
+
+    This must run in every trace, since a program may set its own tag, and newer torch versions keep a tag per thread.
+    """
     config = private.INDUCTOR_CONFIG.get()
     versions = getattr(config, private.CACHE_VERSIONS.name, None)
     if isinstance(versions, dict):
-        if versions.get("cluster_topk") != _tag():
-            setattr(config, private.CACHE_VERSIONS.name, {**versions, "cluster_topk": _tag()})
-    # Before that torch has no tag, and by default keeps no derivative.
+        if versions.get("cluster_topk") != _source_tag():
+            setattr(config, private.CACHE_VERSIONS.name, {**versions, "cluster_topk": _source_tag()})
+    # Before 2.6, torch has no cache tag, and by default does not cache derivatives.
     elif not is_before(torch, (2, 6)):
-        from torch.compiler import config as public
+        from torch.compiler import config as public_config
 
-        # This is the second choice, since torch then no longer finds the profile of a job's dynamic shapes.
-        if _tag() not in public.cache_key_tag:
-            public.cache_key_tag += _tag()
+        # The tag is only a fallback: changing it also makes torch miss its saved profile of a job's dynamic shapes.
+        if _source_tag() not in public_config.cache_key_tag:
+            public_config.cache_key_tag += _source_tag()

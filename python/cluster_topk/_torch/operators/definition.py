@@ -1,4 +1,4 @@
-"""What every operator has."""
+"""Registers an operator with its fake kernel, `vmap` rule and derivatives, and makes result types exportable."""
 
 from collections.abc import Callable
 from functools import partial, wraps
@@ -7,7 +7,7 @@ from typing import Any
 import torch
 
 from .. import private
-from .batching import register_rule
+from .batching import register_vmap_rule
 from .cache_key import add_source_to_cache_key
 from .gradients import register_gradient
 
@@ -18,45 +18,49 @@ def define(
     name: str,
     run: _Function,
     fake: _Function,
-    batched: _Function,
+    vmap_rule: _Function,
     differentiable: _Function,
     *,
     schema: str | None = None,
-    check_others: _Function | None = None,
-    in_every_vmap: _Function | None = None,
+    check_derivatives: _Function | None = None,
+    vmap_mode_kernel: _Function | None = None,
 ) -> None:
-    """Defines `torch.ops.cluster_topk.<name>`. Exported programs name it, so its parameters can only be added to.
+    """Defines `torch.ops.cluster_topk.<name>`.
+
+    Exported programs refer to the operator, so parameters may be added, but never changed or removed.
 
     Args:
-        name: Its name.
+        name: The operator's name.
         run: Calls the native module.
-        fake: Makes results without memory, for a trace.
-        batched: The rule for `vmap`. It gets the operator before torch's arguments.
-        differentiable: The form with derivatives, which `gradients.py` describes.
-        schema: The parameters and results, unless the annotations of `run` give them.
-        check_others: Refuses a derivative of another argument than the first.
-        in_every_vmap: Runs before the rule, and also if no argument is mapped. It gets the operator first, too.
+        fake: Returns results with the right shapes and dtypes but no data, for tracing.
+        vmap_rule: The batching rule. It receives the operator, followed by torch's usual arguments.
+        differentiable: The differentiable form, which `gradients.py` describes.
+        schema: The operator's schema. By default it is inferred from the annotations of `run`.
+        check_derivatives: Raises if an argument other than the first needs an unsupported derivative.
+        vmap_mode_kernel: Runs before `vmap_rule`, even if no argument is mapped. It also receives the operator first.
     """
     definition = torch.library.custom_op(f"cluster_topk::{name}", run, mutates_args=(), schema=schema)
 
     @wraps(fake)
-    def traced(*arguments: Any, **keywords: Any) -> Any:
+    def fake_with_cache_key(*arguments: Any, **keywords: Any) -> Any:
         add_source_to_cache_key()
         return fake(*arguments, **keywords)
 
-    definition.register_fake(traced)
-    # torch removes the kernels of this library when a second import of the package defines the operator anew. Those of
-    # any other would stay, and older versions refuse to replace them.
+    definition.register_fake(fake_with_cache_key)
+    # When a second import of the package redefines the operator, torch removes the kernels in the operator's own
+    # library. Kernels in any other library would remain, and older torch versions cannot replace them.
     library = getattr(definition, private.LIBRARY.name)
-    register_rule(library, name, batched)
-    if in_every_vmap is not None:
-        library.impl(name, partial(in_every_vmap, getattr(torch.ops.cluster_topk, name).default), "FuncTorchVmapMode")
-    register_gradient(library, name, differentiable, check_others)
+    register_vmap_rule(library, name, vmap_rule)
+    if vmap_mode_kernel is not None:
+        library.impl(
+            name, partial(vmap_mode_kernel, getattr(torch.ops.cluster_topk, name).default), "FuncTorchVmapMode"
+        )
+    register_gradient(library, name, differentiable, check_derivatives)
 
 
-def name_result(result: type) -> None:
-    """Lets `torch.export` save and load a named tuple. Saved programs have the name, so it can never change."""
+def name_result(result_type: type) -> None:
+    """Lets `torch.export` save and load a named tuple. Saved programs contain its name, which must never change."""
     register = private.REGISTER_NAMED_TUPLE.or_else(None)
-    # A program may have chosen a name itself, which its own saved programs have.
-    if register is not None and result not in private.NAMED_CLASSES.or_else(()):
-        register(result, serialized_type_name=f"cluster_topk.{result.__name__}")
+    # The user may have registered the type under another name, on which their saved programs depend.
+    if register is not None and result_type not in private.NAMED_CLASSES.or_else(()):
+        register(result_type, serialized_type_name=f"cluster_topk.{result_type.__name__}")

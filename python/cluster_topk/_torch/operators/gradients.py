@@ -1,9 +1,9 @@
-"""How the operators get their derivatives.
+"""Gives the operators their derivatives.
 
-An operator selects without any derivative. If its first argument has one, the operator's *differentiable form* then
-computes the results again from that argument, by torch's own functions. So they have derivatives of any order and in
-every mode, which `register_autograd` could not give them. And since this happens within the operator, a traced program
-has them even if its example needed none.
+An operator first selects without tracking derivatives. If its first argument needs a gradient or has a tangent, the
+operator's *differentiable form* then recomputes the results from that argument with torch's own functions. The results
+thus have derivatives of any order in both forward and reverse mode, which `register_autograd` cannot provide. Because
+this happens inside the operator, a traced program is differentiable even if its example inputs were not.
 """
 
 from collections.abc import Callable
@@ -21,32 +21,36 @@ _BelowAutograd = private.BELOW_AUTOGRAD.get()
 
 
 def below_autograd(operator: Any, x: Tensor, *arguments: Any, **options: Any) -> Any:
-    """The results of an operator without any derivative."""
-    # A tracer may record this call, and run it again above autograd.
+    """Calls `operator` without tracking derivatives."""
+    # The guard alone is not enough: a tracer may record this call and replay it with autograd on.
     x = x.detach()
     with _BelowAutograd():
         return operator(x, *arguments, **options)
 
 
 def register_gradient(
-    library: torch.library.Library, name: str, differentiable: Callable[..., Any], check: Callable[..., None] | None
+    library: torch.library.Library,
+    name: str,
+    differentiable: Callable[..., Any],
+    check_derivatives: Callable[..., None] | None,
 ) -> None:
-    """Has an operator call `differentiable` if its first argument has a derivative.
+    """Makes an operator call `differentiable` if its first argument needs a gradient or has a tangent.
 
-    The first argument of `differentiable` is the operator without any derivative, and the operator's own follow.
-    `check` gets the operator's arguments before that, whichever of them has a derivative.
+    `differentiable` receives `no_grad_op`, which calls the operator without tracking derivatives, followed by the
+    operator's arguments. `check_derivatives` runs first, in every call, and receives only the operator's arguments.
     """
     operator = getattr(torch.ops.cluster_topk, name).default
 
-    # torch calls it once for each transform, and `x` then shows what that one needs. Outside, `vmap` may hide it.
+    # torch calls this kernel once per transform, and `x` then shows whether that transform needs a derivative. Outside
+    # the operator, a `vmap` wrapper may hide that need.
     def kernel(x: Tensor, *arguments: Any, **options: Any) -> Any:
-        if check is not None:
-            check(x, *arguments, **options)
+        if check_derivatives is not None:
+            check_derivatives(x, *arguments, **options)
         if needs_gradient(x) or has_tangent(x):
             return differentiable(partial(below_autograd, operator), x, *arguments, **options)
         with _BelowAutograd():
             return operator(x, *arguments, **options)
 
-    # These go before the kernel that `custom_op` has registered for all devices.
+    # These keys take precedence over the autograd kernel that `custom_op` registers for all devices.
     for key in ("AutogradCPU", "AutogradCUDA", "AutogradMeta"):
         library.impl(name, torch.compiler.disable(kernel), key)

@@ -1,10 +1,12 @@
-"""The operator `lean`, which stands in for the others in the code that Inductor makes.
+"""The operator `lean`, a low-overhead replacement for other operators in the code that Inductor generates.
 
-torch takes longer to pass an operator's many parameters, to its kernel for autograd and then to the one for the device,
-than a small call takes. Inductor's code needs no derivatives, since these have been traced by then, and most of its
-arguments are constants. So `lean` has no kernel for autograd, and gets the name of the operator and all constants as
-one text, which is read once. No exported program has it, but Inductor's caches and AOTInductor's packages do: its
-schema must stay, and texts must keep their meaning.
+Passing an operator's many parameters to its autograd kernel and then to its device kernel takes torch longer than a
+small selection takes. Inductor's code needs no autograd, since the derivatives have already been traced, and most of
+its arguments are constants. So `lean` skips autograd, and takes the target operator's name and all constants in one
+string, `text`, which is parsed once and cached.
+
+Exported programs never contain `lean`, but Inductor's caches and AOTInductor's packages do. Its schema and the meaning
+of existing strings must therefore never change.
 """
 
 from ast import literal_eval
@@ -22,28 +24,30 @@ from .. import private
 from ..calls.operands import with_placeholders
 from ..dispatch_paths import FORWARD_LEVEL
 
-# From the keywords of a call, a flag for each of the operator's results.
-_Wanted = Callable[[Mapping[str, Any]], Sequence[bool]]
+# Maps a call's keyword arguments to one flag per result of the operator, which says whether the call wants it.
+_WantedResults = Callable[[Mapping[str, Any]], Sequence[bool]]
 
 
-class _Job(NamedTuple):
+class _Target(NamedTuple):
+    """An operator that `lean` replaces. `register_lean` describes `run` and `wanted`."""
+
     operator: Any
     run: Callable[..., Any]
-    wanted: _Wanted | None
+    wanted: _WantedResults | None
 
 
-class _Call(NamedTuple):
-    """What a text says."""
+class _ParsedCall(NamedTuple):
+    """The contents of the `text` argument of `lean`."""
 
-    job: _Job
+    target: _Target
     constants: dict[str, Any]
-    # The parameters that the tensors of `lean` are for, and then its symbols.
-    names: list[str]
+    # The target's parameter name for each entry of `tensors`, and then for each entry of `symbols`.
+    operand_names: list[str]
 
 
-_JOBS: dict[str, _Job] = {}
-# By the kind of a constant, what makes it from its text.
-_READERS: dict[str, Callable[[str], Any]] = {
+_TARGETS: dict[str, _Target] = {}
+# The parser for each kind of constant that `_encode_constant` returns.
+_PARSERS: dict[str, Callable[[str], Any]] = {
     "literal": literal_eval,
     "float": float,
     "dtype": partial(getattr, torch),
@@ -51,35 +55,37 @@ _READERS: dict[str, Callable[[str], Any]] = {
 }
 
 
-def register_lean(name: str, run: Callable[..., Any], wanted: _Wanted | None = None) -> None:
-    """Has Inductor call `lean` in place of an operator.
+def register_lean(name: str, run: Callable[..., Any], wanted: _WantedResults | None = None) -> None:
+    """Makes Inductor call `lean` in place of an operator.
 
     Args:
         name: The operator's name.
-        run: Calls the native module. It gets the operator's arguments by name, and returns the wanted results.
-        wanted: For an operator that returns empty tensors in place of the results that a call does not want.
+        run: Calls the native module. It takes `x` and then keyword arguments, and returns only the wanted results.
+        wanted: Says which results a call wants, if the operator returns empty placeholders for the others.
     """
     operator = getattr(torch.ops.cluster_topk, name).default
-    _JOBS[name] = _Job(operator, run, wanted)
-    # `lean` only saves time. If torch has changed a private name, or Inductor has no cache folder, the operator serves.
+    _TARGETS[name] = _Target(operator, run, wanted)
+    # `lean` is only an optimization. If torch has changed a private name, or Inductor has no cache folder, Inductor
+    # keeps calling the original operator.
     with suppress(ImportError, AttributeError, TypeError, OSError):
         _replace_in_inductor(operator, partial(_lowered, name))
 
 
 def _replace_in_inductor(operator: Any, replacement: Callable[..., Any]) -> None:
-    decompositions, cached = private.DECOMPOSITIONS.get(), private.CACHED_DECOMPOSITIONS.get()
+    decompositions, cached_decompositions = private.DECOMPOSITIONS.get(), private.CACHED_DECOMPOSITIONS.get()
     make_fallback = private.MAKE_FALLBACK.get()
-    # A graph that was traced with another table still has the operator. Inductor would make a fallback for it, but
-    # refuses to once its own table has an entry, such as one of an earlier import of the package.
+    # A graph that was traced with another decomposition table still contains the operator, and needs a fallback.
+    # Inductor rejects a fallback for an operator in its own table, so register the fallback first, after removing any
+    # entry from an earlier import of the package.
     decompositions.pop(operator, None)
     make_fallback(operator, warn=False)
     decompositions[operator] = replacement
-    # An earlier compilation may have left a copy of that table.
-    cached.cache_clear()
+    # An earlier compilation may have cached a copy of the table.
+    cached_decompositions.cache_clear()
 
 
-def _described(value: Any) -> tuple[str, str]:
-    """The kind of a constant, and its text."""
+def _encode_constant(value: Any) -> tuple[str, str]:
+    """Returns the kind of a constant, as a key of `_PARSERS`, and the constant as a string."""
     if isinstance(value, (float, torch.SymFloat)):
         return "float", repr(float(value))
     if isinstance(value, torch.dtype):
@@ -90,42 +96,43 @@ def _described(value: Any) -> tuple[str, str]:
 
 
 def _optional_list(operands: dict[str, Any]) -> list[Any] | None:
-    # Even an empty list takes torch longer to pass than None. But with None the C++ wrapper of torch 2.5 fails.
+    # torch passes None faster than an empty list, but the C++ wrapper of torch 2.5 fails on None.
     return [*operands.values()] if operands or is_before(torch, (2, 6)) else None
 
 
 def _wrapper_cannot_call_lean() -> bool:
-    """Whether this compilation is for a C++ wrapper that passes no optional list, and misreads a list of one result.
+    """Returns whether Inductor is compiling for the C++ wrapper of torch 2.6 to 2.15.
 
-    That of torch 2.5 and those of AOTInductor call operators in other ways.
+    That wrapper cannot pass an optional list, and misreads a list with a single result. The wrappers of torch 2.5 and
+    of AOTInductor call operators differently, and are not affected.
     """
     if is_before(torch, (2, 6)) or not is_before(torch, (2, 16)):
         return False
     try:
-        # Older versions have reset `cpp_wrapper` by now, but have set `store_cubin` for it.
+        # By this point, older versions have reset `cpp_wrapper`, but the `store_cubin` that it implies is still set.
         is_for_cpp = private.CPP_WRAPPER.get() or private.STORES_CUBIN.get()
         return private.IS_AHEAD_OF_TIME.get() is not True and bool(is_for_cpp)
     except ImportError:
-        # Every wrapper can call the operator itself.
+        # When in doubt, keep the original operator, which every wrapper can call.
         return True
 
 
 def _lowered(name: str, x: Tensor, *arguments: Any, **keywords: Any) -> Any:
-    """Makes a call of an operator by `lean`."""
+    """Decomposes a call of the operator `name` into a call of `lean`, or returns NotImplemented to keep the call."""
     if _wrapper_cannot_call_lean():
         return NotImplemented
-    operator, _, wanted = _JOBS[name]
+    operator, _, wanted = _TARGETS[name]
     schema = getattr(operator, private.SCHEMA.name)
-    given = dict(zip((parameter.name for parameter in schema.arguments[1:]), arguments, strict=False)) | keywords
+    by_name = dict(zip((parameter.name for parameter in schema.arguments[1:]), arguments, strict=False)) | keywords
     with_default = {parameter.name for parameter in schema.arguments if parameter.has_default_value()}
     tensors, symbols, constants = {}, {}, {}
-    for parameter, value in given.items():
+    for parameter, value in by_name.items():
         if isinstance(value, Tensor):
             tensors[parameter] = value
         elif isinstance(value, torch.SymInt):
             symbols[parameter] = value
         elif value is not None or parameter not in with_default:
-            constants[parameter] = _described(value)
+            constants[parameter] = _encode_constant(value)
     text = repr((name, constants, [*tensors, *symbols]))
     results = torch.ops.cluster_topk.lean.default(x, text, _optional_list(tensors), _optional_list(symbols))
     if wanted is not None:
@@ -136,41 +143,43 @@ def _lowered(name: str, x: Tensor, *arguments: Any, **keywords: Any) -> Any:
 
 
 @lru_cache(maxsize=4096)
-def _read(text: str) -> _Call:
-    name, described, names = literal_eval(text)
-    constants = {parameter: _READERS[kind](value) for parameter, (kind, value) in described.items()}
-    return _Call(_JOBS[name], constants, names)
+def _parse_text(text: str) -> _ParsedCall:
+    name, encoded, operand_names = literal_eval(text)
+    constants = {parameter: _PARSERS[kind](value) for parameter, (kind, value) in encoded.items()}
+    return _ParsedCall(_TARGETS[name], constants, operand_names)
 
 
 def _run(x: Tensor, text: str, tensors: Sequence[Tensor] | None, symbols: Sequence[int] | None) -> Any:
-    job, keywords, names = _read(text)
-    if names:
+    target, keywords, operand_names = _parse_text(text)
+    if operand_names:
         keywords = keywords.copy()
-        for place, operand in enumerate((*(tensors or ()), *(symbols or ()))):
-            keywords[names[place]] = operand
-    # Compiled code may be given a tangent that it was not traced with.
+        for index, operand in enumerate((*(tensors or ()), *(symbols or ()))):
+            keywords[operand_names[index]] = operand
+    # Compiled code may receive a tangent that it was not traced with, and only the original operator handles tangents.
     if getattr(forward_ad, FORWARD_LEVEL) >= 0:
-        return _by_the_operator(job, x, keywords)
-    results = job.run(x, **keywords)
+        return _call_target(target, x, keywords)
+    results = target.run(x, **keywords)
     return [results] if type(results) is Tensor else results
 
 
 def _fake(x: Tensor, text: str, tensors: Sequence[Tensor] | None, symbols: Sequence[int] | None) -> Any:
-    job, constants, names = _read(text)
-    operands = dict(zip(names, [*(tensors or ()), *(symbols or ())], strict=True))
-    return _by_the_operator(job, x, constants | operands)
+    target, constants, operand_names = _parse_text(text)
+    operands = dict(zip(operand_names, [*(tensors or ()), *(symbols or ())], strict=True))
+    return _call_target(target, x, constants | operands)
 
 
-def _by_the_operator(job: _Job, x: Tensor, keywords: dict[str, Any]) -> list[Tensor]:
-    results = job.operator(x, **keywords)
-    if job.wanted is not None:
-        return [result for result, is_wanted in zip(results, job.wanted(keywords), strict=True) if is_wanted]
+def _call_target(target: _Target, x: Tensor, keywords: dict[str, Any]) -> list[Tensor]:
+    """Calls the original operator, and returns the wanted results in a list, as `lean` does."""
+    results = target.operator(x, **keywords)
+    if target.wanted is not None:
+        return [result for result, is_wanted in zip(results, target.wanted(keywords), strict=True) if is_wanted]
     return [results] if isinstance(results, Tensor) else list(results)
 
 
-# Inductor would pass a parameter with a default by name, which takes longer.
+# No parameter has a default, because Inductor would pass it by keyword, which is slower.
 _SCHEMA = "(Tensor x, str text, Tensor[]? tensors, SymInt[]? symbols) -> Tensor[]"
-# `custom_op` lets a second import of the package define it anew. Its kernels are slow, so these go before them.
+# `custom_op` lets a second import of the package redefine the operator. The kernels that it registers are slow, so the
+# loop below overrides them for each device.
 _definition = torch.library.custom_op("cluster_topk::lean", _run, mutates_args=(), schema=_SCHEMA)
 _definition.register_fake(_fake)
 _library = getattr(_definition, private.LIBRARY.name)

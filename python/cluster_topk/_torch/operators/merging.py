@@ -1,4 +1,4 @@
-"""The operator `merge`, and the calls that go through it."""
+"""The operator `merge`, the function that calls it, and the graph break for adding to an accumulator."""
 
 from typing import Any
 
@@ -10,7 +10,7 @@ from ..._arguments.scalars import MAX_K
 from ..calls.derivative_errors import expect_no_gradient, with_failing_backward
 from ..calls.operands import expect_k, to_operand
 from ..framework import TORCH
-from .batching import InDims, batch_first, loop_over_batch, stacked
+from .batching import InDims, batch_first, loop_over_batch, stack_results
 from .definition import define
 
 
@@ -24,8 +24,8 @@ def _merge(
     nans: str = "largest",
     by_magnitude: bool = False,
 ) -> tuple[Tensor, Tensor]:
-    best, their_ids = _native.merge(TORCH, values, locals())
-    return best, their_ids
+    best_values, best_ids = _native.merge(TORCH, values, locals())
+    return best_values, best_ids
 
 
 def _fake_merge(values: Tensor, ids: Tensor, k: int, *offsets: Any, **options: Any) -> tuple[Tensor, Tensor]:
@@ -36,24 +36,24 @@ def _fake_merge(values: Tensor, ids: Tensor, k: int, *offsets: Any, **options: A
     return values.new_empty(shape), values.new_empty(shape, dtype=torch.int64)
 
 
-def _merge_with_gradient(plain: Any, values: Tensor, *arguments: Any, **options: Any) -> tuple[Tensor, Tensor]:
-    best, ids = plain(values, *arguments, **options)
-    return with_failing_backward("values", values, best, "merged values"), ids
+def _merge_with_gradient(no_grad_op: Any, values: Tensor, *arguments: Any, **options: Any) -> tuple[Tensor, Tensor]:
+    best_values, ids = no_grad_op(values, *arguments, **options)
+    return with_failing_backward("values", values, best_values, "merged values"), ids
 
 
-def _batched_merge(operator: Any, info: Any, in_dims: InDims, *arguments: Any, **options: Any) -> Any:
+def _vmap_merge(operator: Any, info: Any, in_dims: InDims, *arguments: Any, **options: Any) -> Any:
     batched = batch_first(info.batch_size, in_dims, arguments)
     values, ids, k = batched[:3]
-    # All rows of a call share the offsets.
+    # All rows of a call share `id_offsets`, so mapped offsets need a loop. The slice is empty if torch omitted them.
     id_offsets = arguments[3:]
     are_offsets_batched = any(batch_dim is not None for batch_dim in in_dims[3:])
     if values.dim() < 3 or ids.dim() < 3 or are_offsets_batched:
-        return stacked(loop_over_batch(operator, info.batch_size, batched, options)), 0
-    # The parts stay the first dimension, and the batch becomes one of the rows.
+        return stack_results(loop_over_batch(operator, info.batch_size, batched, options)), 0
+    # The parts must stay in dimension 0, so the batch becomes the first dimension of rows.
     return operator(values.movedim(0, 1), ids.movedim(0, 1), k, *id_offsets, **options), 0
 
 
-define("merge", _merge, _fake_merge, _batched_merge, _merge_with_gradient)
+define("merge", _merge, _fake_merge, _vmap_merge, _merge_with_gradient)
 
 
 def merge(values: Tensor, ids: Any, k: int, id_offsets: Any, **options: Any) -> Any:
@@ -63,7 +63,7 @@ def merge(values: Tensor, ids: Any, k: int, id_offsets: Any, **options: Any) -> 
 
 
 def _accumulator_cannot_be_traced(accumulator: Any, x: Any, ids: Any, mask: Any) -> Any:
-    """With `fullgraph=True` the compiler's error has the name of this function."""
+    """Calls `accumulator.add`. This function's name appears in the compiler's error under `fullgraph=True`."""
     return accumulator.add(x, ids=ids, mask=mask)
 
 

@@ -1,7 +1,7 @@
-"""The library's check of numbers for a call that may be traced.
+"""Runs the native range check, `check_numbers`, for a call that may be traced.
 
-It runs while the call is traced. But a trace may leave sizes and numbers open, and serve later calls with others. It
-then gets the operator `check_numbers`, which checks them in each of those calls.
+If all sizes and values are concrete, the check runs at trace time. If some are symbolic or stored in tensors, the trace
+may be reused with other values. It then records the operator `check_numbers`, which checks every call at run time.
 """
 
 from ast import literal_eval
@@ -18,39 +18,46 @@ from ..calls.operands import float_tensor
 from ..probes import assume_constant_result, may_be_symbolic
 
 _assert = private.ASSERT.get()
+# In a `layout`, this count means that an argument's values are stored in a tensor.
 _IN_A_TENSOR = -1
 
 
 @assume_constant_result
-def _error_message(shape: list[int], index_dtype: str, described: Descriptions) -> str | None:
-    """The compiler would wrap an exception."""
+def _error_message(shape: list[int], index_dtype: str, descriptions: Descriptions) -> str | None:
+    """Returns the message of the check's error, or None. The compiler would wrap a raised exception in its own."""
     try:
-        _native.check_numbers(shape, index_dtype, described)
+        _native.check_numbers(shape, index_dtype, descriptions)
     except ValueError as error:
         return str(error)
     return None
 
 
-def _are_open(sizes: list[int], numbers: Any) -> bool:
-    return isinstance(numbers, Tensor) or any(may_be_symbolic(number) for number in [*sizes, *(numbers or [])])
+def _may_vary(sizes: list[int], values: Any) -> bool:
+    return isinstance(values, Tensor) or any(may_be_symbolic(value) for value in [*sizes, *(values or [])])
 
 
 def _run(layout: str, index_dtype: str, integers: Sequence[int], floats: Sequence[Tensor]) -> Tensor:
-    """The `layout` has each argument's name, its number of dimensions, and how many numbers it has, if any.
+    """Rebuilds the argument descriptions that `check_in_trace` has flattened, and checks them.
 
-    Integers are in `integers`, unless their count is `_IN_A_TENSOR`. Then they are among the `floats`.
+    Args:
+        layout: A literal with `(name, ndim, count)` for each argument. `count` is the number of its values, None if
+            there are none to check, or `_IN_A_TENSOR`.
+        index_dtype: The name of the index dtype, or "" if the values are floats.
+        integers: Each argument's shape, followed by its values unless they are in `floats`.
+        floats: One tensor for each argument whose values are floats, or whose count is `_IN_A_TENSOR`. Despite the
+            name, the latter may hold integers.
     """
-    rest, lists = iter(integers), iter(floats)
-    described: Descriptions = {}
-    for name, dims, count in literal_eval(layout):
-        shape = [next(rest) for _ in range(dims)]
+    integer_iter, tensor_iter = iter(integers), iter(floats)
+    descriptions: Descriptions = {}
+    for name, ndim, count in literal_eval(layout):
+        shape = [next(integer_iter) for _ in range(ndim)]
         if count is None:
-            described[name] = shape, None
+            descriptions[name] = shape, None
         elif index_dtype and count != _IN_A_TENSOR:
-            described[name] = shape, [next(rest) for _ in range(count)]
+            descriptions[name] = shape, [next(integer_iter) for _ in range(count)]
         else:
-            described[name] = shape, next(lists).tolist()
-    _native.check_numbers(described.pop("x")[0], index_dtype, described)
+            descriptions[name] = shape, next(tensor_iter).tolist()
+    _native.check_numbers(descriptions.pop("x")[0], index_dtype, descriptions)
     return torch.ones((), dtype=torch.bool, device="cpu")
 
 
@@ -59,30 +66,30 @@ _operator = torch.library.custom_op("cluster_topk::check_numbers", _run, mutates
 _operator.register_fake(lambda *_: torch.empty((), dtype=torch.bool, device="cpu"))
 
 
-def check_in_trace(shape: list[int], index_dtype: str, described: Descriptions) -> None:
-    """The arguments are those of the native `check_numbers`. Calls without indices have floats.
+def check_in_trace(shape: list[int], index_dtype: str, descriptions: Descriptions) -> None:
+    """Runs the native `check_numbers` on these arguments now, or records the check in the trace if they may vary.
 
-    The numbers of an argument may also be a tensor of one dimension on the CPU.
+    An empty `index_dtype` means that the values are floats. An argument's values may also be a 1-D CPU tensor.
     """
-    if not any(_are_open(sizes, each) for sizes, each in [(shape, None), *described.values()]):
-        refusal = _error_message(shape, index_dtype, described)
-        if refusal is not None:
-            raise ValueError(refusal)
+    if not any(_may_vary(sizes, values) for sizes, values in [(shape, None), *descriptions.values()]):
+        message = _error_message(shape, index_dtype, descriptions)
+        if message is not None:
+            raise ValueError(message)
         return
     layout, integers, floats = "", [], []
-    for name, (sizes, each) in {"x": (shape, None), **described}.items():
-        if isinstance(each, Tensor):
+    for name, (sizes, values) in {"x": (shape, None), **descriptions}.items():
+        if isinstance(values, Tensor):
             layout += f"('{name}', {len(sizes)}, {_IN_A_TENSOR}),"
             integers += sizes
-            floats.append(each)
+            floats.append(values)
             continue
-        # A float among integers is refused when its list is converted.
-        is_known = each and not (index_dtype and any(isinstance(number, float) for number in each))
-        layout += f"('{name}', {len(sizes)}, {len(each or []) if is_known else None}),"
+        # Skip a list of integers that contains a float: converting the list to a tensor rejects it later.
+        has_values = values and not (index_dtype and any(isinstance(value, float) for value in values))
+        layout += f"('{name}', {len(sizes)}, {len(values or []) if has_values else None}),"
         integers += sizes
-        if is_known and index_dtype:
-            integers += each or []
-        elif is_known:
-            floats.append(float_tensor(name, each, torch.empty((), device="cpu")))
-    # A compiler would remove an operator whose result nothing uses. The Inductor of torch 2.5 does so all the same.
+        if has_values and index_dtype:
+            integers += values or []
+        elif has_values:
+            floats.append(float_tensor(name, values, torch.empty((), device="cpu")))
+    # The assertion uses the result, so that compilers keep the operator. Inductor in torch 2.5 removes it anyway.
     _assert(torch.ops.cluster_topk.check_numbers.default(layout, index_dtype, integers, floats), "checked")

@@ -1,7 +1,7 @@
-"""The seeds of the items of `vmap`.
+"""Chooses the seeds for `sample` under `vmap`, where an *example* is one slice of the mapped batch.
 
-With `randomness="different"`, items that share their seeds get others from torch's generator. That also keeps the
-chunks of a batch apart, which a rule cannot tell from one another.
+With `randomness="different"`, examples that share their seeds get new seeds from torch's generator. Using the generator
+also keeps the chunks of a `vmap` with `chunk_size` independent, although a batching rule cannot tell them apart.
 """
 
 from contextlib import nullcontext
@@ -12,69 +12,75 @@ from torch import DispatchKey, DispatchKeySet, Tensor
 
 from .. import private
 from ..storage import is_wrapped
-from .batching import for_each_row
+from .batching import expand_to_rows
 
-# The place of `seed_array` among the arguments of `sample`.
-SEEDS = 4
+# The position of `seed_array` among the arguments of the operator `sample`.
+SEED_ARRAY_INDEX = 4
 
 
-def in_every_vmap(operator: Any, *given: Any, **options: Any) -> Any:
-    """The kernel of `sample` that runs once for each `vmap`, as those of torch's own random operators do.
+def vmap_mode_kernel(operator: Any, *positional: Any, **options: Any) -> Any:
+    """Calls `sample`, with independent seeds for each example if the current `vmap` asks for different randomness.
 
-    A batching rule would not do, since torch skips it if no argument is mapped.
+    This kernel runs once per `vmap` level, like the kernels of torch's own random operators. A batching rule would not
+    work, since torch skips the rule if no argument is mapped.
     """
-    arguments = pad_to_seeds(given)
-    logits, seeds = arguments[0], arguments[SEEDS]
+    arguments = pad_to_seeds(positional)
+    logits, seeds = arguments[0], arguments[SEED_ARRAY_INDEX]
     vmap = private.TRANSFORMS.get()()[-1]
     is_mapped = seeds is not None and private.UNWRAP_BATCHED.get()(seeds, vmap.level())[1] is not None
     if vmap.randomness() == "different" and not is_mapped:
-        arguments[SEEDS] = _independent_seeds(logits, seeds, options.get("seed", 0))
+        arguments[SEED_ARRAY_INDEX] = _independent_seeds(logits, seeds, options.get("seed", 0))
     with _excluding(DispatchKey.FuncTorchVmapMode):
         return operator(*arguments, **options)
 
 
 def pad_to_seeds(arguments: Any) -> list[Any]:
-    """torch leaves out trailing arguments that have their default."""
-    return [*arguments, *[None] * (SEEDS + 1 - len(arguments))]
+    """Pads `arguments` with None up to `seed_array`, since torch omits trailing arguments that equal their default."""
+    return [*arguments, *[None] * (SEED_ARRAY_INDEX + 1 - len(arguments))]
 
 
-def _independent_seeds(logits: Tensor, seeds: Tensor | None, number: int) -> Tensor:
-    """Seeds that the current `vmap` maps. The arguments are those of one item."""
-    seeds = _as_int64(logits, seeds, number, ())
+def _independent_seeds(logits: Tensor, seeds: Tensor | None, scalar_seed: int) -> Tensor:
+    """Returns seeds that differ between the examples of the current `vmap`. The arguments describe one example."""
+    seeds = _as_int64(logits, seeds, scalar_seed, ())
     if seeds.dtype != torch.int64:
         return seeds
-    # Rows that were given equal seeds keep equal ones within an item.
+    # Per-row seeds share one random value, so that rows with equal seeds still have equal seeds within an example.
     shape = logits.shape[:-1] if seeds.dim() == 0 else ()
-    # An outer `vmap` with the default randomness would refuse the call. Without this key none sees it.
-    around = _outer_randomness()
-    is_refused = "error" in around and "different" not in around
-    with _excluding(DispatchKey.FuncTorchDynamicLayerBackMode) if is_refused else nullcontext():
+    # An outer `vmap` with the default `randomness="error"` would reject `randint`. Excluding this dispatch key hides
+    # the call from all outer levels.
+    outer_modes = _outer_randomness()
+    outer_would_raise = "error" in outer_modes and "different" not in outer_modes
+    with _excluding(DispatchKey.FuncTorchDynamicLayerBackMode) if outer_would_raise else nullcontext():
         random = torch.randint(2**63 - 1, shape, device=logits.device)
     return seeds ^ random
 
 
-def batch_seeds(logits: Tensor, seeds: Tensor | None, number: int) -> Tensor:
-    """For a rule, whose arguments have the batch as their first dimension. Without `seeds` all have that `number`."""
-    seeds = _as_int64(logits, seeds, number, logits.shape[:1])
-    takes_a_loop = seeds.dim() == 1 and logits.dim() > 2
-    if not takes_a_loop or seeds.dtype != torch.int64 or is_wrapped(seeds) or "different" not in _outer_randomness():
+def batch_seeds(logits: Tensor, seeds: Tensor | None, scalar_seed: int) -> Tensor:
+    """Returns the seeds for a batching rule, with the batch first. `scalar_seed` applies if `seeds` is None."""
+    seeds = _as_int64(logits, seeds, scalar_seed, logits.shape[:1])
+    needs_loop = seeds.dim() == 1 and logits.dim() > 2
+    if not needs_loop or seeds.dtype != torch.int64 or is_wrapped(seeds) or "different" not in _outer_randomness():
         return seeds
-    # In a loop over these items the outer `vmap` would draw anew for each, and so part them.
+    # If the rule looped over the examples, the outer `vmap` would generate new seeds in each iteration, and examples
+    # with equal seeds would diverge. So generate the random values once, for all examples.
     random = torch.randint(2**63 - 1, logits.shape[1:-1], device=logits.device)
-    return for_each_row(seeds, logits, logits.dim() - 1) ^ random
+    return expand_to_rows(seeds, logits, logits.dim() - 1) ^ random
 
 
-def _as_int64(logits: Tensor, seeds: Tensor | None, number: int, shape: tuple[int, ...]) -> Tensor:
-    """Seeds that are no integers stay as they are, for the call to refuse."""
+def _as_int64(logits: Tensor, seeds: Tensor | None, scalar_seed: int, shape: tuple[int, ...]) -> Tensor:
+    """Converts `seeds` to int64 on the device of `logits`, or fills `shape` with `scalar_seed` if `seeds` is None.
+
+    Seeds that are not integers are returned unchanged, so that the operator rejects them.
+    """
     if seeds is None:
-        # Not by `new_full`: a `vmap` would take them for seeds that it maps.
-        return torch.full(shape, number, dtype=torch.int64, device=logits.device)
+        # `logits.new_full` would return a batched tensor, which a `vmap` would mistake for mapped seeds.
+        return torch.full(shape, scalar_seed, dtype=torch.int64, device=logits.device)
     return seeds.to(logits.device, torch.int64) if "int" in str(seeds.dtype) else seeds
 
 
 def _outer_randomness() -> list[str]:
-    """That of each `vmap` around the current one."""
-    return [each.randomness() for each in private.TRANSFORMS.get()()[:-1] if each.key().name == "Vmap"]
+    """Returns the `randomness` setting of each `vmap` that encloses the current one."""
+    return [transform.randomness() for transform in private.TRANSFORMS.get()()[:-1] if transform.key().name == "Vmap"]
 
 
 def _excluding(key: DispatchKey) -> Any:

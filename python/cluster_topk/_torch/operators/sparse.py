@@ -1,4 +1,4 @@
-"""The operators `sparsify` and `topk_packed`, and the calls that go through them."""
+"""The operators `sparsify` and `topk_packed`, and the functions that call them."""
 
 from typing import Any
 
@@ -10,19 +10,19 @@ from ..._frameworks.sparse_calls import run_sparsify, run_topk_packed
 from ..calls.operands import ROW_LIMIT, copy_out, expect_k, expect_tensor, length_along, to_operand, wrap_dim
 from ..derivatives.kept import kept_elements, packed_with_gradient
 from ..framework import TORCH
-from .batching import InDims, align_with_batch, batch_first, loop_over_batch, mask_for_each_row, stacked
+from .batching import InDims, align_with_batch, batch_first, expand_mask_to_rows, loop_over_batch, stack_results
 from .definition import define
 from .lean import register_lean
 
-_ORDER = "bool largest, bool by_magnitude, str nans, str tie_break"
-# `sparsify` always passes `preserve_format`. A stored program that omits it relies on a contiguous result.
-_SPARSIFY = (
-    f"(Tensor x, SymInt k, Tensor? ks, Tensor? mask=None, *, SymInt? dim, bool flags, {_ORDER}, "
+_RANKING_PARAMETERS = "bool largest, bool by_magnitude, str nans, str tie_break"
+# The public `sparsify` always passes `preserve_format`. A saved program that omits it expects a contiguous result.
+_SPARSIFY_SCHEMA = (
+    f"(Tensor x, SymInt k, Tensor? ks, Tensor? mask=None, *, SymInt? dim, bool flags, {_RANKING_PARAMETERS}, "
     "bool preserve_format=False) -> Tensor"
 )
-_PACKED = (
+_PACKED_SCHEMA = (
     "(Tensor x, SymInt k, Tensor offsets, Tensor? ks, Tensor? mask=None, *, SymInt? size, SymInt? max_length, "
-    f"bool global_indices, {_ORDER}, str order) -> (Tensor, Tensor, Tensor)"
+    f"bool global_indices, {_RANKING_PARAMETERS}, str order) -> (Tensor, Tensor, Tensor)"
 )
 
 
@@ -49,39 +49,37 @@ def _fake_packed(x: Tensor, k: int, offsets: Tensor, *arrays: Any, size: Any, **
     return values, indices, item_offsets
 
 
-def _sparsify_with_gradient(plain: Any, x: Tensor, *arguments: Any, flags: bool, **options: Any) -> Tensor:
-    # The result alone would not tell a zero that is kept.
-    is_kept = plain(x, *arguments, flags=True, **options)
+def _sparsify_with_gradient(no_grad_op: Any, x: Tensor, *arguments: Any, flags: bool, **options: Any) -> Tensor:
+    # Ask for flags, because the sparse result cannot distinguish a kept zero from a dropped element.
+    is_kept = no_grad_op(x, *arguments, flags=True, **options)
     return is_kept if flags else kept_elements(x, is_kept)
 
 
-def _batched_sparsify(
-    operator: Any, info: Any, in_dims: InDims, *arguments: Any, dim: int | None, **options: Any
-) -> Any:
+def _vmap_sparsify(operator: Any, info: Any, in_dims: InDims, *arguments: Any, dim: int | None, **options: Any) -> Any:
     x, k, ks, *masks = batch_first(info.batch_size, in_dims, arguments)
     mask = masks[0] if masks else None
-    along = None if dim is None else wrap_dim(x, dim, batched=1) + 1
-    if along is not None and x.dim() > 1:
-        return operator(x, k, ks, mask_for_each_row(mask, x, along), dim=along, **options), 0
-    # Each item of the batch is one row.
+    key_dim = None if dim is None else wrap_dim(x, dim, batched=1) + 1
+    if key_dim is not None and x.dim() > 1:
+        return operator(x, k, ks, expand_mask_to_rows(mask, x, key_dim), dim=key_dim, **options), 0
+    # `dim` is None or the examples are scalars, so each example of the batch is flattened into one row.
     if mask is not None and mask.dtype == torch.bool and broadcasts(mask.shape[1:], x.shape[1:]):
         mask = align_with_batch(mask, x).expand(x.shape)
     if mask is not None and mask.shape == x.shape:
         mask = mask.unsqueeze(1).flatten(1)
     rows = x.unsqueeze(1).flatten(1)
-    return operator(rows, k, ks, mask_for_each_row(mask, rows, 1), dim=1, **options).view(x.shape), 0
+    return operator(rows, k, ks, expand_mask_to_rows(mask, rows, 1), dim=1, **options).view(x.shape), 0
 
 
-def _batched_packed(operator: Any, info: Any, in_dims: InDims, *arguments: Any, **options: Any) -> Any:
+def _vmap_packed(operator: Any, info: Any, in_dims: InDims, *arguments: Any, **options: Any) -> Any:
     results = loop_over_batch(operator, info.batch_size, batch_first(info.batch_size, in_dims, arguments), options)
     if any(values.shape != results[0][0].shape for values, _, _ in results):
         raise ValueError("within vmap the packed results differ in their numbers of items: pass a size")
-    return stacked(results), 0
+    return stack_results(results), 0
 
 
-define("sparsify", _sparsify, _fake_sparsify, _batched_sparsify, _sparsify_with_gradient, schema=_SPARSIFY)
+define("sparsify", _sparsify, _fake_sparsify, _vmap_sparsify, _sparsify_with_gradient, schema=_SPARSIFY_SCHEMA)
 register_lean("sparsify", _sparsify)
-define("topk_packed", _topk_packed, _fake_packed, _batched_packed, packed_with_gradient, schema=_PACKED)
+define("topk_packed", _topk_packed, _fake_packed, _vmap_packed, packed_with_gradient, schema=_PACKED_SCHEMA)
 
 
 def sparsify(x: Tensor, k: int, ks: Any, mask: Any, out: Any, **options: Any) -> Any:
