@@ -1,1 +1,1 @@
-"""The nodes in autograd's graph, which the gradient and operator paths share."""
+"""The autograd functions and derivative formulas that the gradient and operator paths share."""

@@ -1,12 +1,12 @@
-"""The derivatives of selected items: one node in autograd's graph, which keeps only their places in `x`.
+"""The derivatives of selected values: one autograd node, which saves only their positions in `x`.
 
-`gather` would keep `x` until the backward pass, and fail there if `x` has been written. `torch.topk` does neither.
+`gather` would save `x` itself, and its backward pass would fail if `x` had been modified. `torch.topk` does neither.
 
-The two passes of `torch.utils.checkpoint` may take different paths, since the second runs in the modes of `backward`.
-Both must save the same tensors. So the gradient and operator paths share this node, and differ only in where its
-values come from.
+The two forward passes of `torch.utils.checkpoint` may take different dispatch paths, since the second runs under the
+modes that are active in `backward`. Both must save the same tensors. So the gradient and operator paths share this
+node, and differ only in where its values come from.
 
-Below, `places` are int64 along `dim`, and negative for padding. Autograd keeps them, so no caller may get them.
+`positions` are int64 indices along `dim`, negative for padding. Autograd saves them, so they must not reach the user.
 """
 
 import math
@@ -25,73 +25,84 @@ _is_batched = private.IS_BATCHED_GRADIENT.get()
 
 
 def bare_apply(function: Any) -> Any:
-    """`function.apply` without its layer of Python, which serves only `torch.func`, and takes as long as a call."""
+    """Returns `function.apply` without its Python wrapper.
+
+    Only `torch.func` needs the wrapper, which takes as long as a small call.
+    """
     return super(torch.autograd.Function, function).apply
 
 
 def can_write(gradient: Tensor) -> bool:
-    """Whether a backward pass may combine this gradient with a plain tensor in place. A batch or a subclass may not."""
+    """Returns whether a backward pass may combine `gradient` with a plain tensor in place.
+
+    It may not under a compiler or a dispatch mode, or if the gradient is batched, wrapped or a tensor subclass.
+    """
     return not (is_observed() or type(gradient) is not Tensor or is_wrapped(gradient) or _is_batched(gradient))
 
 
-def gather_items(x: Tensor, dim: int, places: Tensor, padding: Tensor | None = None) -> Tensor:
-    """The items, read from `x` by torch's functions, so that a program traced from this has their derivatives, too.
+def gather_items(x: Tensor, dim: int, positions: Tensor, padding: Tensor | None = None) -> Tensor:
+    """Gathers the values at `positions` with torch operations, so that a traced program also has their derivatives.
 
-    `padding` has the shape of `places`, and gives the values for those that are negative, if any may be.
+    `padding` has the shape of `positions`, and supplies the values for negative positions. Pass None if there are none.
     """
-    # The transforms need torch's own functions. And the node must know whether rows are empty, which a trace may not.
+    # `torch.func` needs plain torch operations. The node must also know whether rows are empty, which a trace may not.
     if are_transforms_active() or (is_symbol(x.shape[dim]) and _may_be_empty(x, dim)):
-        return _read(x, dim, places, padding)
-    return _GatheredItems.apply(x, (dim, places, padding, padding is not None))
+        return _gather_padded(x, dim, positions, padding)
+    return _GatheredValues.apply(x, (dim, positions, padding, padding is not None))
 
 
-class _Found(torch.autograd.Function):  # type: ignore[misc]
-    """The `values` that the native module has found, with a gradient.
+class _SelectedValues(torch.autograd.Function):  # type: ignore[misc]
+    """Attaches a gradient to values that the native module has already selected.
 
-    They come in a tuple: of a tensor that is an argument by itself torch returns a view, which cannot be written.
+    The values are passed inside a tuple, because torch returns a direct tensor argument as a view that cannot be
+    modified in place.
     """
 
     @staticmethod
-    def forward(ctx: Any, x: Tensor, found: tuple[int, Tensor, Any, bool]) -> Tensor:
-        dim, places, values, may_be_padded = found
+    def forward(ctx: Any, x: Tensor, selection: tuple[int, Tensor, Any, bool]) -> Tensor:
+        dim, positions, values, may_be_padded = selection
         ctx.layout = x.shape, dim, may_be_padded
-        ctx.save_for_backward(places)
+        ctx.save_for_backward(positions)
         return values
 
     @staticmethod
-    def backward(ctx: Any, of_values: Tensor) -> tuple[Tensor, None]:
+    def backward(ctx: Any, grad_values: Tensor) -> tuple[Tensor, None]:
         shape, dim, may_be_padded = ctx.layout
-        (places,) = ctx.saved_tensors
-        # With the keyword torch reads the shape in half the time.
-        zeros = of_values.new_zeros(size=shape)
+        (positions,) = ctx.saved_tensors
+        # torch parses the shape twice as fast when it is passed by keyword.
+        zeros = grad_values.new_zeros(size=shape)
         if may_be_padded:
             if shape[dim] == 0:
                 return zeros, None
-            # This is `of_values.where(places > -1, 0)` in one launch. So padding adds 0 to the front of its row.
-            of_values = torch.ops.aten.threshold_backward.default(of_values, places, -1)
-            places = places.clamp_min(0)
-        return (zeros.scatter_add if is_observed() else zeros.scatter_add_)(dim, places, of_values), None
+            # This is `grad_values.where(positions > -1, 0)` in one launch. Padding then adds 0 at position 0.
+            grad_values = torch.ops.aten.threshold_backward.default(grad_values, positions, -1)
+            positions = positions.clamp_min(0)
+        return (zeros.scatter_add if is_observed() else zeros.scatter_add_)(dim, positions, grad_values), None
 
 
-with_gradient = bare_apply(_Found)
+with_gradient = bare_apply(_SelectedValues)
 
 
-class _GatheredItems(_Found):
+class _GatheredValues(_SelectedValues):
+    """A `_SelectedValues` that gathers its values from `x`, and also supports forward mode."""
+
     @staticmethod
-    def forward(ctx: Any, x: Tensor, found: tuple[int, Tensor, Any, bool]) -> Tensor:
-        dim, places, padding, may_be_padded = found
-        ctx.save_for_forward(places)
-        return _Found.forward(ctx, x, (dim, places, _read(x, dim, places, padding), may_be_padded))
+    def forward(ctx: Any, x: Tensor, selection: tuple[int, Tensor, Any, bool]) -> Tensor:
+        dim, positions, padding, may_be_padded = selection
+        ctx.save_for_forward(positions)
+        return _SelectedValues.forward(
+            ctx, x, (dim, positions, _gather_padded(x, dim, positions, padding), may_be_padded)
+        )
 
     @staticmethod
     def jvp(ctx: Any, tangent: Tensor, _: None) -> Tensor:
         _, dim, may_be_padded = ctx.layout
-        (places,) = ctx.saved_tensors
-        return _read(tangent, dim, places, tangent.new_zeros(()) if may_be_padded else None)
+        (positions,) = ctx.saved_tensors
+        return _gather_padded(tangent, dim, positions, tangent.new_zeros(()) if may_be_padded else None)
 
 
-def _is_certain(condition: Any) -> bool:
-    """Whether it holds for all values of a trace's symbols."""
+def _always_holds(condition: Any) -> bool:
+    """Returns whether `condition` holds for all values of a trace's symbolic sizes, without adding a guard."""
     if isinstance(condition, bool):
         return condition
     from torch.fx.experimental.symbolic_shapes import statically_known_true
@@ -100,37 +111,40 @@ def _is_certain(condition: Any) -> bool:
 
 
 def _may_be_empty(x: Tensor, dim: int) -> bool:
-    return not _is_certain(x.shape[dim] > 0)
+    return not _always_holds(x.shape[dim] > 0)
 
 
-def _read(x: Tensor, dim: int, places: Tensor, padding: Tensor | None) -> Tensor:
+def _gather_padded(x: Tensor, dim: int, positions: Tensor, padding: Tensor | None) -> Tensor:
     if padding is None:
-        return _gathered(x, dim, places)
-    return _gathered(x, dim, places.clamp_min(0)).where(places >= 0, padding)
+        return _gather(x, dim, positions)
+    return _gather(x, dim, positions.clamp_min(0)).where(positions >= 0, padding)
 
 
-def _gathered(x: Tensor, dim: int, places: Tensor) -> Tensor:
-    """`x.gather(dim, places)`, except that `x` may be written afterwards, and empty rows give 0 for the place 0."""
+def _gather(x: Tensor, dim: int, positions: Tensor) -> Tensor:
+    """Computes `x.gather(dim, positions)`, but allows `x` to be modified later, and reads 0 from an empty row."""
     rows = x.movedim(dim, -1)
     may_be_empty = _may_be_empty(x, dim)
-    if may_be_empty or _flattens_in_place(rows):
-        items = _from_flattened(rows, places.movedim(dim, -1), may_be_empty=may_be_empty)
+    if may_be_empty or _flattens_without_copy(rows):
+        items = _gather_flattened(rows, positions.movedim(dim, -1), may_be_empty=may_be_empty)
         return items.movedim(-1, dim).clone(memory_format=torch.contiguous_format)
-    # This reads any view in place. So would `x[...]`, but its backward pass is several times as slow as a scatter.
-    # The alias has a version of its own, also in a program that a tracer makes of this.
-    return _unsafe_view(x, x.shape).gather(dim, places).contiguous()
+    # `gather` reads any view without a copy. So would `x[...]`, but its backward pass is several times as slow.
+    # It saves the alias, which has its own version counter even in a traced program, so `x` may still be modified.
+    return _unsafe_view(x, x.shape).gather(dim, positions).contiguous()
 
 
-def _flattens_in_place(rows: Tensor) -> bool:
-    """Unlike `is_contiguous`, this puts no condition on the symbols of a trace."""
-    return all(_is_certain(rows.stride(dim - 1) == rows.stride(dim) * rows.shape[dim]) for dim in range(1, rows.dim()))
+def _flattens_without_copy(rows: Tensor) -> bool:
+    """Returns whether `rows` flattens without a copy. Unlike `is_contiguous`, it adds no guard on symbolic sizes."""
+    return all(
+        _always_holds(rows.stride(dim - 1) == rows.stride(dim) * rows.shape[dim]) for dim in range(1, rows.dim())
+    )
 
 
-def _from_flattened(rows: Tensor, places: Tensor, *, may_be_empty: bool) -> Tensor:
+def _gather_flattened(rows: Tensor, positions: Tensor, *, may_be_empty: bool) -> Tensor:
+    """Gathers along the last dimension with `index_select`, whose backward pass does not save its input."""
     *row_shape, length = rows.shape
     elements = rows.reshape(-1)
     if may_be_empty:
         elements = torch.cat([elements, rows.new_zeros(1)])
     if row_shape:
-        places = places + torch.arange(math.prod(row_shape), device=rows.device).view(*row_shape, 1) * length
-    return elements.index_select(0, places.reshape(-1)).view(places.shape)
+        positions = positions + torch.arange(math.prod(row_shape), device=rows.device).view(*row_shape, 1) * length
+    return elements.index_select(0, positions.reshape(-1)).view(positions.shape)

@@ -10,19 +10,19 @@ from .items import gather_items
 
 
 def kept_elements(x: Tensor, is_kept: Tensor) -> Tensor:
-    """The result of `sparsify`, with derivatives. The result and its gradient get the memory format of `is_kept`."""
+    """Returns a differentiable result of `sparsify`. It and its gradient get the memory format of `is_kept`."""
     return x.where(is_kept, 0)
 
 
 def kept_logits(logits: Tensor, is_kept: Tensor) -> Tensor:
-    """The result of `filter_logits`, with derivatives."""
+    """Returns a differentiable result of `filter_logits`."""
     return logits.where(is_kept, -torch.inf).contiguous()
 
 
 def packed_with_gradient(
     plain: Any, x: Tensor, k: int, offsets: Tensor, *arrays: Any, global_indices: bool, **options: Any
 ) -> Any:
-    """The differentiable form of the operator `topk_packed`. `plain` is that operator without any derivative."""
+    """Runs `topk_packed` with differentiable values. `plain` runs the same operator without derivatives."""
     options["order"] = deterministic_order(x, options["order"])
     values, indices, item_offsets = plain(x, k, offsets, *arrays, global_indices=True, **options)
     values = gather_items(x, 0, indices.clone(), values)

@@ -1,11 +1,11 @@
 """The derivatives of `log_softmax_topk`.
 
-Reverse mode gets one node in autograd's graph, so the forward pass costs little more than a call without a gradient.
-Eager calls and the operator share that node, for the reason that `items.py` gives. Forward mode and `torch.func` need
-torch's own functions. There the results get a *variation*: a term whose value is 0, and whose derivatives are those of
-a log-softmax.
+Reverse mode uses a single autograd node, so the forward pass costs little more than a call without a gradient. Eager
+calls and the operator share that node, because checkpointing requires it (see `items.py`). Forward mode and
+`torch.func` need plain torch operations. There a *variation* is added to each result: a term whose value is 0, and
+whose derivatives are those of a log-softmax. An *exponent* is a logit divided by the temperature.
 
-A result that is infinite counts as a constant. `_classify_rows` has the rules for whole rows.
+An infinite result counts as a constant. `_RowKinds` has the rules for whole rows.
 """
 
 from collections.abc import Callable
@@ -23,7 +23,7 @@ from .saved import savable
 Results = tuple[Tensor, Tensor, Tensor]
 
 
-class _RowClasses(NamedTuple):
+class _RowKinds(NamedTuple):
     """How each row is differentiated. A row that is neither smooth nor diverged has the derivative 0.
 
     The fields broadcast to the logits.
@@ -33,7 +33,7 @@ class _RowClasses(NamedTuple):
     is_smooth: Tensor
     # The row's derivatives are NaN.
     is_diverged: Tensor
-    # The temperature of a smooth row, and 1 for any other. None stands for the default, and saves passes over logits.
+    # The temperature of a smooth row, and 1 for any other. None means a temperature of 1, and skips the division.
     divisors: Tensor | None
 
 
@@ -55,14 +55,14 @@ def has_diverged(known_diverged: Tensor, best_logits: Tensor) -> Tensor:
     return known_diverged | best_logits.isposinf()
 
 
-def _classify_rows(known_diverged: Tensor, best_logits: Tensor, temperature: Any) -> _RowClasses:
-    """`best_logits` has the largest allowed logit of each row. Both tensors have a last dimension of size 1."""
+def _classify_rows(known_diverged: Tensor, best_logits: Tensor, temperature: Any) -> _RowKinds:
+    """Classifies each row, given its largest unmasked logit. Both tensors have a last dimension of size 1."""
     is_diverged = has_diverged(known_diverged, best_logits)
     if is_default_temperature(temperature):
-        return _RowClasses(best_logits.isfinite() & ~is_diverged, is_diverged, None)
+        return _RowKinds(best_logits.isfinite() & ~is_diverged, is_diverged, None)
     divisors = temperatures(temperature, best_logits).unsqueeze(-1)
     is_smooth = is_regular(best_logits, divisors) & ~is_diverged
-    return _RowClasses(is_smooth, is_diverged, divisors.where(is_smooth, 1))
+    return _RowKinds(is_smooth, is_diverged, divisors.where(is_smooth, 1))
 
 
 def _masked_tokens(mask: Tensor | None, length: int) -> Tensor | None:
@@ -81,18 +81,18 @@ def _best_logits(logits: Tensor) -> Tensor:
     return logits.detach().amax(-1, keepdim=True)
 
 
-def _softmax(logits: Tensor, best_logits: Tensor, rows: _RowClasses, out: Tensor | None = None) -> Tensor:
-    """Returns the softmax of the smooth rows. Rows with the derivative 0 get arbitrary finite numbers."""
-    if rows.divisors is not None:
+def _softmax(logits: Tensor, best_logits: Tensor, kinds: _RowKinds, out: Tensor | None = None) -> Tensor:
+    """Returns the softmax of the smooth rows. Rows with the derivative 0 get arbitrary finite values."""
+    if kinds.divisors is not None:
         # Dividing first would round away the differences between large logits, and overflow at a tiny temperature.
         # But a difference can overflow, so it is halved. That is exact except for subnormal logits, which matter only
         # at a temperature below 1, where a difference that overflows has the probability 0 anyway.
-        scales = torch.where(rows.divisors > 1, 0.5, 1.0).float()
-        differences = torch.addcmul(best_logits.where(rows.is_smooth, 0) * -scales, logits, scales, out=out)
-        logits = torch.div(differences, rows.divisors * scales, out=out)
+        scales = torch.where(kinds.divisors > 1, 0.5, 1.0).float()
+        differences = torch.addcmul(best_logits.where(kinds.is_smooth, 0) * -scales, logits, scales, out=out)
+        logits = torch.div(differences, kinds.divisors * scales, out=out)
     # The softmax of a row of -inf would be NaN. On the CPU, `clamp` is faster than `where`.
-    logits = torch.clamp(logits, min=torch.where(rows.is_smooth, -torch.inf, 0.0).float(), out=out)
-    # Only the CPU's softmax is known to work in place, and only there does a new array cost page faults.
+    logits = torch.clamp(logits, min=torch.where(kinds.is_smooth, -torch.inf, 0.0).float(), out=out)
+    # Only the CPU's softmax is known to work in place, and only there does an allocation cost page faults.
     return torch.softmax(logits, -1, out=out) if out is not None and out.is_cpu else logits.softmax(-1)
 
 
@@ -116,7 +116,7 @@ def logits_gradient(
     """
     if guard_or_false(logits.shape[-1] == 0):
         return torch.zeros_like(logits, dtype=torch.float32)
-    # For long rows a new array costs more than the arithmetic.
+    # For long rows, allocating a tensor costs more than the arithmetic.
     in_place = not torch.is_grad_enabled() and can_write(grad_log_sum)
     is_masked = _masked_tokens(mask, logits.shape[-1])
     allowed = logits.to(torch.float32, memory_format=torch.contiguous_format)
@@ -126,8 +126,8 @@ def logits_gradient(
     if is_masked is not None:
         allowed = torch.where(is_masked, allowed.new_full((), -torch.inf), allowed, out=out)
     best_logits = _best_logits(allowed)
-    is_smooth, is_diverged, divisors = rows = _classify_rows(known_diverged, best_logits, temperature)
-    probabilities = _softmax(allowed, best_logits, rows, out)
+    is_smooth, is_diverged, divisors = kinds = _classify_rows(known_diverged, best_logits, temperature)
+    probabilities = _softmax(allowed, best_logits, kinds, out)
 
     gradient = torch.mul(probabilities, grad_log_sum.where(is_smooth, 0).masked_fill(is_diverged, torch.nan), out=out)
     scatter_add = gradient.scatter_add_ if in_place else gradient.scatter_add
@@ -142,7 +142,7 @@ def logits_gradient(
 
 
 class _LogSoftmaxTopK(torch.autograd.Function):  # type: ignore[misc]
-    """`run` computes the results from the logits. The temperature is a float or a tensor."""
+    """The reverse-mode node. In `call`, `run` computes the results, and the temperature is a float or a tensor."""
 
     @staticmethod
     def forward(ctx: Any, logits: Tensor, call: tuple[Callable[[Tensor], Any], Any, Tensor | None]) -> Results:
@@ -169,7 +169,7 @@ log_probabilities_with_gradient = bare_apply(_LogSoftmaxTopK)
 
 
 def with_variations(results: Results, item_variations: Tensor, term_variations: Tensor, fractions: Tensor) -> Results:
-    """Returns the same results, with derivatives.
+    """Adds variations to `results`, which gives them derivatives and leaves their values unchanged.
 
     Args:
         results: The results without derivatives.
@@ -187,19 +187,21 @@ def with_variations(results: Results, item_variations: Tensor, term_variations: 
 
 
 def by_formula(logits: Tensor, results: Results, temperature: Any, mask: Tensor | None) -> Results:
-    """Returns the same results, with derivatives in every mode."""
-    # The transform may have wrapped a tensor of inference mode, which the formula could not save. A copy is normal.
+    """Returns `results` with derivatives from plain torch operations, which work in forward mode and `torch.func`."""
+    # A transform may have wrapped an inference tensor, which autograd cannot save. Its copy is a normal tensor.
     allowed = logits.to(torch.float32, copy=True)
     is_masked = _masked_tokens(mask, logits.shape[-1])
     if is_masked is not None:
         allowed = allowed.masked_fill(is_masked, -torch.inf)
     best_logits = _best_logits(allowed)
-    is_smooth, is_diverged, divisors = rows = _classify_rows(results[2].isnan().unsqueeze(-1), best_logits, temperature)
-    probabilities = _softmax(allowed.detach(), best_logits, rows).masked_fill(is_diverged, 0)
+    is_smooth, is_diverged, divisors = kinds = _classify_rows(
+        results[2].isnan().unsqueeze(-1), best_logits, temperature
+    )
+    probabilities = _softmax(allowed.detach(), best_logits, kinds).masked_fill(is_diverged, 0)
 
     # Forward mode divides the tangents before they can cancel. In float64, no temperature makes them overflow.
     divisors = torch.ones_like(best_logits) if divisors is None else divisors.double()
-    # In reverse mode, the NaN divisor of a diverged row reaches every allowed token. `where` keeps it from the values.
+    # In reverse mode, the NaN divisor of a diverged row reaches every allowed token. `where` keeps the values 0.
     variations = (allowed - allowed.detach()).to(divisors.dtype) / divisors.masked_fill(is_diverged, torch.nan)
     variations = variations.where(is_smooth & allowed.isfinite(), 0)
     indices = results[1].clone()

@@ -1,8 +1,8 @@
-"""Lets a backward pass use an array argument that may have been made in inference mode.
+"""Lets a backward pass use a tensor argument that may have been created in inference mode.
 
-Autograd cannot save such a tensor, so it gets a copy. A trace cannot tell whether an input needs one, and `clone` does
-not help there: the compiler saves the input, and repeats cheap operations in the backward pass. It does not repeat a
-custom operator, so in a trace an operator makes the copy.
+Autograd cannot save an inference tensor, so it saves a copy. A trace cannot tell whether an input needs one, and
+`clone` does not help there: the compiler saves the input, and recomputes cheap operations in the backward pass. It
+never recomputes a custom operator, so in a trace an operator makes the copy.
 """
 
 from typing import Any
@@ -26,10 +26,10 @@ _OPERATOR: Any = torch.ops.cluster_topk.copy_for_backward.default
 
 
 def savable(argument: Any) -> Any:
-    """Returns an argument without a gradient, or a copy of it, such that autograd can save whatever derives from it."""
+    """Returns `argument`, which needs no gradient, or a copy, so that autograd can save whatever derives from it."""
     if not isinstance(argument, Tensor):
         return argument
-    # Below Dynamo, a trace shows only in the class of its tensors.
+    # A tracer other than Dynamo can be recognised only by the class of its tensors.
     if is_compiling() or type(argument) not in (Tensor, Parameter):
         return _OPERATOR(argument)
     return _copy(argument) if argument.is_inference() else argument

@@ -1,4 +1,4 @@
-"""Gives the values of a selection their derivatives: finds their places in `x`, for the node of `items.py`."""
+"""Makes the values of a selection differentiable, by finding their positions in `x` for the node in `items.py`."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -13,57 +13,61 @@ from ..calls.selection import OFFSET, RESULTS, bind_arguments, is_item, items_di
 from .items import gather_items
 from .saved import savable
 
-# With only these options, a row that has `k` elements gives `k` items.
+# With only these options, a row with at least `k` elements yields `k` items.
 _WHOLE_ROW_OPTIONS = frozenset(("by_magnitude", "nans", "determinism", "tie_break", "order", "index_dtype"))
-# With any of these, an index may differ from the place of its item in `x`, or that of padding from -1.
+# With any of these options, an index may differ from its item's position in `x`, or padding may differ from -1.
 _SHIFTING_OPTIONS = frozenset(("starts", "offsets", "begins", "index_offsets", OFFSET, "page_table", "fill_index"))
 
 
 def indices_are_positions(options: Mapping[str, Any]) -> bool:
-    """Whether the indices alone tell where the values lie in an `x` that has dimensions, and which are padding."""
+    """Returns whether the indices are the values' positions in `x`, with -1 for padding. `x` must not be 0-d."""
     return _SHIFTING_OPTIONS.isdisjoint(options) and options.get("index_dtype") is not torch.uint32
 
 
 def may_be_padded(options: Mapping[str, Any], is_k_within_rows: bool) -> bool:
-    """Whether a row may give fewer than `k` items."""
+    """Returns whether a row may yield fewer than `k` items."""
     return not (is_k_within_rows and _WHOLE_ROW_OPTIONS.issuperset(options))
 
 
-def _values_by_counts(x: Tensor, dim: int, found: dict[str, Tensor], options: dict[str, Any]) -> Tensor:
-    """The values that were found, with the items among them read anew from `x`, by the raw indices and the counts."""
-    values = found["values"]
-    are_items = is_item(dim, found, options)
+def _gather_by_raw_indices(x: Tensor, dim: int, by_name: dict[str, Tensor], options: dict[str, Any]) -> Tensor:
+    """Gathers the selected values from `x` again, using the raw indices and the item counts. Padding is kept."""
+    values = by_name["values"]
+    are_items = is_item(dim, by_name, options)
     if not x.dim():
         return x.where(are_items, values)
-    places = found["raw_indices"].long()
+    positions = by_name["raw_indices"].long()
     begins = ragged_begins(options)
     starts = options.get("starts") if begins is None else begins
     if starts is not None:
-        places = places + savable(starts).long().unsqueeze(items_dim(dim, options))
-    places = places.where(are_items, -1)
+        positions = positions + savable(starts).long().unsqueeze(items_dim(dim, options))
+    positions = positions.where(are_items, -1)
     if begins is None:
-        return gather_items(x, dim, places, values)
-    return gather_items(x, 0, places.flatten(), values.flatten()).view(places.shape)
+        return gather_items(x, dim, positions, values)
+    return gather_items(x, 0, positions.flatten(), values.flatten()).view(positions.shape)
 
 
 def select_with_gradient(plain: Any, *arguments: Any, **keywords: Any) -> Any:
-    """The differentiable form of the operator `select`. `plain` is that operator without any derivative."""
+    """Runs `select` with differentiable values. `plain` runs the same operator without derivatives."""
     x, k, dim, largest, sorted, options, wanted, as_topk = bind_arguments(*arguments, **keywords)
     dim = wrap_dim(x, dim)
     sorted, options = deterministic_options(x, k, sorted, options)
     needs_counts = not x.dim() or not indices_are_positions(options)
-    flags = dict(zip(RESULTS, wanted, strict=True))
-    if flags["values"]:
-        flags["indices"] = True
+    requested = dict(zip(RESULTS, wanted, strict=True))
+    if requested["values"]:
+        requested["indices"] = True
         if needs_counts:
-            flags |= {"raw_indices": True, "item_counts": True}
-    results = plain(x, k, dim, largest, sorted, **options, **flags, as_topk=as_topk)
-    found = dict(zip(RESULTS, results, strict=True))
-    if flags["values"] and needs_counts:
-        found["values"] = _values_by_counts(x, dim, found, options)
-    elif flags["values"]:
-        places = found["indices"].to(torch.int64, copy=True)
-        found["values"] = gather_items(x, dim, places, found["values"] if may_be_padded(options, as_topk) else None)
-    if flags["kth_values"]:
-        found["kth_values"] = with_failing_backward("x", x, found["kth_values"], "kth_values")
-    return tuple(found[name] if is_wanted else x.new_empty(0) for name, is_wanted in zip(RESULTS, wanted, strict=True))
+            requested |= {"raw_indices": True, "item_counts": True}
+    results = plain(x, k, dim, largest, sorted, **options, **requested, as_topk=as_topk)
+    by_name = dict(zip(RESULTS, results, strict=True))
+    if requested["values"] and needs_counts:
+        by_name["values"] = _gather_by_raw_indices(x, dim, by_name, options)
+    elif requested["values"]:
+        positions = by_name["indices"].to(torch.int64, copy=True)
+        by_name["values"] = gather_items(
+            x, dim, positions, by_name["values"] if may_be_padded(options, as_topk) else None
+        )
+    if requested["kth_values"]:
+        by_name["kth_values"] = with_failing_backward("x", x, by_name["kth_values"], "kth_values")
+    return tuple(
+        by_name[name] if is_wanted else x.new_empty(0) for name, is_wanted in zip(RESULTS, wanted, strict=True)
+    )

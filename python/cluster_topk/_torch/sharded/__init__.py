@@ -1,13 +1,15 @@
-"""The sharded path: each rank makes the call for its own rows of a `DTensor`, or for their candidates.
+"""The dispatch path for a `DTensor`: each rank makes a *local call* on plain tensors, and wraps the results.
 
-That call takes the path that a plain tensor would, and torch's conversions carry the gradients. A sharding rule for the
-operators would not do: the derivatives mix their results with plain tensors, such as those of `arange`.
+If each row is spread over several ranks, the ranks first exchange either their shards or only their *candidates*, the
+best items of each shard. A local call is dispatched like any other, and torch's conversions carry the gradients.
+Registering sharding rules for the operators would not work, because our derivatives mix the operators' results with
+plain tensors, such as the result of `arange`.
 
 Three rules keep the ranks in step:
 
-* A call that is sharded only along the batch makes no collective (`rows.py`).
-* An argument that every rank holds is checked whole on every rank (`rows.py` for shapes, `replicated.py` for values).
-* Candidates carry local indices and their shard's length, and get their offsets after the exchange (`shards.py`).
+* A call that is sharded only along the batch needs no collective (`rows.py`).
+* Every rank checks a replicated argument in full (`rows.py` for shapes, `replicated.py` for values).
+* A rank sends local indices and its shard's length. The offsets are added after the exchange (`shards.py`).
 """
 
 from .arguments import LocalCalls

@@ -1,7 +1,7 @@
-"""The order in which several axes of a mesh cut one dimension.
+"""Normalises the order in which several mesh axes shard one dimension.
 
-By default it is their order in the mesh. Any other is recorded only in the private spec of a `DTensor`: its placements
-look the same, and `from_local` cannot give it to a result.
+By default the axes apply in mesh order. Any other order is recorded only in the private spec of a `DTensor`. The
+placements look the same, and `from_local` cannot give such an order to a result.
 """
 
 from typing import Any
@@ -15,8 +15,8 @@ _SPEC, _ORDER = private.SPEC.name, private.SHARD_ORDER.name
 
 
 def in_default_order(x: Any) -> Any:
-    """`x`, gathered along each dimension that has another order."""
-    dims = [each.dim for each in x.placements if each.is_shard()]
+    """Gathers `x` along each dimension whose shards are not in mesh order."""
+    dims = [placement.dim for placement in x.placements if placement.is_shard()]
     if is_strided(x.placements) or len(set(dims)) == len(dims):
         return x
     placements = list(x.placements)

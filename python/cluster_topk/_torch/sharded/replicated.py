@@ -1,9 +1,9 @@
-"""Checks the values of the arguments that every rank holds.
+"""Checks the values of replicated arguments on every rank.
 
-The CPU engine rejects a value that is out of range, but it sees only this rank's rows. The other ranks would go on, and
-wait for this one in their next collective. So every rank checks such an argument for all rows first. A sharded argument
-is left to the local call, because checking it everywhere would take a collective. A GPU clamps the values of its
-arrays, and needs no check.
+The CPU engine rejects a value that is out of range, but it sees only this rank's rows. The other ranks would continue,
+and hang in their next collective. So every rank first checks a replicated argument for all rows. A sharded argument is
+left to the local call, because checking it everywhere would take a collective. GPU kernels clamp the values in their
+arrays, so they need no check.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -18,25 +18,25 @@ from ..._frameworks import Framework
 from ..framework import TORCH
 from .rows import Rows, is_sharded
 
-# A check of `_functions/ranges.py`. Its last parameter has the values of the arguments that are tensors or floats.
+# A function of `_functions/ranges.py`. Its last parameter has the shapes and values of the tensor and float arguments.
 Check = Callable[[Framework, Any, Mapping[str, Any], Descriptions], None]
 
 
 def check_replicated(check: Check, rows: Rows, arguments: Mapping[str, Any], names: Sequence[str]) -> None:
-    """Checks those of the arguments in `names` that are not sharded."""
-    if rows.x.device.type != "cpu" or (rows.is_in_mesh and not rows.are_divided):
+    """Runs `check` on the arguments in `names` that are not sharded."""
+    if rows.x.device.type != "cpu" or (rows.is_in_mesh and not rows.is_batch_sharded):
         return
-    given = {name: arguments[name] for name in names if arguments.get(name) is not None}
+    to_check = {name: arguments[name] for name in names if arguments.get(name) is not None}
     if rows.is_in_mesh:
         # The local call checks a float even if it has no rows. Outside the mesh, it runs on meta tensors and does not.
-        given = {name: value for name, value in given.items() if not isinstance(value, float)}
-    if given:
-        known = {name: _described(name, value) for name, value in given.items() if _is_readable(value)}
-        check(TORCH, rows.x, arguments, known)
+        to_check = {name: value for name, value in to_check.items() if not isinstance(value, float)}
+    if to_check:
+        descriptions = {name: _shape_and_values(name, value) for name, value in to_check.items() if _is_readable(value)}
+        check(TORCH, rows.x, arguments, descriptions)
 
 
 def _is_readable(value: Any) -> bool:
-    """Returns whether an argument is a float, or a tensor that this rank can read whole."""
+    """Returns whether an argument is a float, or a tensor that this rank can read in full."""
     if isinstance(value, DTensor) and (is_sharded(value) or value.device_mesh.get_coordinate() is None):
         return False
     # The local call rejects any other tensor on every rank.
@@ -44,18 +44,19 @@ def _is_readable(value: Any) -> bool:
     return isinstance(value, float) or (is_dense and value.device.type == "cpu" and value.dtype != torch.bool)
 
 
-def _described(name: str, given: Any) -> tuple[list[int], Any]:
-    if isinstance(given, float):
-        return [], [given]
-    numbers = given.detach().to_local() if isinstance(given, DTensor) else given.detach()
-    TORCH.expect_readable(name, numbers)
-    numbers = _extremes(numbers) if name == "ids" else numbers.reshape(-1)
-    return list(given.shape), numbers.tolist() if TORCH.is_plain_on_cpu(numbers) else numbers
+def _shape_and_values(name: str, argument: Any) -> tuple[list[int], Any]:
+    """Returns an argument's shape and the values to check: a list if they can be read now, and otherwise a tensor."""
+    if isinstance(argument, float):
+        return [], [argument]
+    values = argument.detach().to_local() if isinstance(argument, DTensor) else argument.detach()
+    TORCH.expect_readable(name, values)
+    values = _min_and_max(values) if name == "ids" else values.reshape(-1)
+    return list(argument.shape), values.tolist() if TORCH.is_plain_on_cpu(values) else values
 
 
-def _extremes(ids: Tensor) -> Tensor:
+def _min_and_max(ids: Tensor) -> Tensor:
     """Returns the smallest and the largest id, which decide whether all ids are valid."""
-    # A row that is broadcast is read only once.
+    # Read a broadcast dimension only once.
     ids = ids[tuple(slice(1) if stride == 0 else slice(None) for stride in ids.stride())]
     if ids.dtype in (torch.uint16, torch.uint32):
         ids = TORCH.signed_ids(ids)

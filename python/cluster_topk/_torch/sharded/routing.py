@@ -8,35 +8,35 @@ from torch import Tensor
 
 from ..calls.operands import wrap_dim
 from ..probes import is_compiling
-from .agreement import gathered
+from .agreement import gather_full
 from .arguments import LocalCalls, expect_no_outputs, make_rows, to_tensor
 from .order import in_default_order
 from .rows import Rows
-from .strided import is_strided, outside_the_graph
+from .strided import call_eagerly, is_strided
 
-_ARRAYS = ("bias", "padding", "unpadded_tokens")
-
-
-def _own_count(rows: Rows, count: Tensor) -> Tensor:
-    """How many of the first `count` tokens this rank has. They are its first ones, too."""
-    places = torch.arange(math.prod(rows.shape), device=rows.keys.device).view(rows.shape)
-    return (rows.own("the tokens", places) < count.long()).sum().to(count.dtype)
+_ARRAY_ARGUMENTS = ("bias", "padding", "unpadded_tokens")
 
 
-def route(local: LocalCalls, logits: Any, arguments: dict[str, Any]) -> list[Any]:
+def _local_token_count(rows: Rows, count: Tensor) -> Tensor:
+    """Returns how many of the batch's first `count` tokens are on this rank. They precede its other tokens."""
+    token_indices = torch.arange(math.prod(rows.shape), device=rows.keys.device).view(rows.shape)
+    return (rows.local_entries("the tokens", token_indices) < count.long()).sum().to(count.dtype)
+
+
+def route(calls: LocalCalls, logits: Any, arguments: dict[str, Any]) -> list[Any]:
     if is_compiling() and is_strided(logits.placements):
-        return list(outside_the_graph(route, local, logits, arguments))
+        return list(call_eagerly(route, calls, logits, arguments))
     expect_no_outputs({"out": arguments["out"]})
     rows = make_rows(in_default_order(logits), wrap_dim(logits, -1))
-    own = {name: gathered(value) for name, value in arguments.items() if name not in _ARRAYS}
-    own["bias"] = rows.whole(arguments["bias"])
+    local_args = {name: gather_full(value) for name, value in arguments.items() if name not in _ARRAY_ARGUMENTS}
+    local_args["bias"] = rows.to_full(arguments["bias"])
     padding = arguments["padding"]
-    if rows.are_divided and padding is not None:
-        own["padding"] = rows.own("padding", to_tensor(rows, "padding", padding, "bool"))
+    if rows.is_batch_sharded and padding is not None:
+        local_args["padding"] = rows.local_entries("padding", to_tensor(rows, "padding", padding, "bool"))
     else:
-        own["padding"] = rows.whole(padding)
-    count = own["unpadded_tokens"] = rows.whole(arguments["unpadded_tokens"])
-    # The local call refuses any other form.
-    if rows.are_divided and isinstance(count, Tensor) and count.dim() == 0:
-        own["unpadded_tokens"] = _own_count(rows, count)
-    return [rows.joined(part) for part in local.route(rows.keys, own)]
+        local_args["padding"] = rows.to_full(padding)
+    count = local_args["unpadded_tokens"] = rows.to_full(arguments["unpadded_tokens"])
+    # The local call rejects a count that is not a 0-d tensor.
+    if rows.is_batch_sharded and isinstance(count, Tensor) and count.dim() == 0:
+        local_args["unpadded_tokens"] = _local_token_count(rows, count)
+    return [rows.to_dtensor(part) for part in calls.route(rows.keys, local_args)]

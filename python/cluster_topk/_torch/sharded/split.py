@@ -1,4 +1,4 @@
-"""Rows that are split over ranks. Each rank sends only its candidates, and then all ranks make the call for those."""
+"""Rows that are sharded along `dim` and never gathered: the ranks exchange only each shard's best items."""
 
 from typing import Any
 
@@ -13,8 +13,8 @@ from ..probes import guard_or_false, is_compiling
 from .rows import Rows
 from .shards import Shards, chunk_lengths, has_shards, resized
 
-# Up to this `k`, ranks send candidates even if their shards would take fewer bytes. The choice then does not depend on
-# the tensor's shape, about which the ranks may disagree (see `Shards`). Above it, they compare their choices.
+# Up to this `k`, ranks send candidates even if their shards would take fewer bytes. The choice is then independent of
+# the tensor's shape, on which the ranks may disagree (see `Shards`). For a larger `k`, CPU ranks compare their choices.
 MAX_K_FOR_ANY_SHARDS = 2048
 # A candidate's column is sent as int32.
 _COLUMN_BYTES = 4
@@ -43,15 +43,15 @@ def logits_at(shard: Tensor, columns: Tensor) -> Tensor:
 
 
 class SplitRows(Rows):
-    """Rows whose `keys` are only this rank's shard. `shards` exchanges what the ranks compute from them."""
+    """`Rows` whose `keys` hold only this rank's shard of each row. The candidates are exchanged through `shards`."""
 
     def __init__(self, x: Any, dim: int, *ks: Any) -> None:
-        """`ks` are the values of `k` that led the call to send candidates. None stands for no top-k."""
+        """Takes in `ks` the values of `k` that led the call to send candidates. None stands for no top-k."""
         super().__init__(x, dim)
         if any(k is not None and not guard_or_false(k <= MAX_K_FOR_ANY_SHARDS) for k in ks):
             self.shards.expect_all_to_send_candidates()
 
-    def _keys_from(self, shard: Tensor, shards: Shards) -> Tensor:
+    def _keys_from_shard(self, shard: Tensor, shards: Shards) -> Tensor:
         self.shards = shards
         return shard
 
@@ -61,10 +61,10 @@ class SplitRows(Rows):
         else:
             super().assume_chunks(dim)
 
-    def own_mask(self, mask: Tensor, max_length: Any = None) -> Any:
-        """Returns the part of a mask for `keys`. It fits a shard of any size, so that all ranks reach the exchange."""
+    def local_mask(self, mask: Tensor, max_length: Any = None) -> Any:
+        """Returns the mask for this rank's shard. Eager calls defer errors, so that all ranks reach the exchange."""
         try:
-            return self._mask_of_shard(mask, max_length)
+            return self._slice_mask(mask, max_length)
         except (TypeError, ValueError) as error:
             if is_compiling():
                 raise
@@ -72,18 +72,18 @@ class SplitRows(Rows):
             self.shards.raise_after_exchange(error)
             return None
 
-    def _mask_of_shard(self, mask: Tensor, max_length: Any) -> Tensor:
+    def _slice_mask(self, mask: Tensor, max_length: Any) -> Tensor:
         shards = self.shards
         if mask.dtype == torch.bool:
-            mask = self._aligned_booleans(mask)
-            own = self._own_booleans(mask, self.x.placements)
+            mask = self._align_boolean_mask(mask)
+            shard_mask = self._local_boolean_mask(mask, self.x.placements)
             if mask.shape[self.dim] == 1 and shards.total != 1:
-                return own
-            shards.assume_length(own.shape[self.dim])
-            return resized(own, self.dim, shards.own_length)
-        words = super().own_mask(mask, max_length)
+                return shard_mask
+            shards.assume_length(shard_mask.shape[self.dim])
+            return resized(shard_mask, self.dim, shards.local_length)
+        words = super().local_mask(mask, max_length)
         if not has_words(TORCH, words):
             # The local call rejects it on every rank.
             return words
-        words = slice_words(TORCH, words, shards.assume_chunks(), shards.own_length)
-        return resized(words, words.dim() - 1, (shards.own_length + 31) // 32)
+        words = slice_words(TORCH, words, shards.assume_chunks(), shards.local_length)
+        return resized(words, words.dim() - 1, (shards.local_length + 31) // 32)

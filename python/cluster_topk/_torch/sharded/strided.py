@@ -1,9 +1,10 @@
-"""Conversions that keep the meaning of strided shards.
+"""Conversions that preserve the meaning of strided shards.
 
-A `_StridedShard` has two meanings. After FSDP it gives the order in which the axes of the mesh cut a dimension. After a
-view that flattens dimensions it says that a rank has several pieces of it. Only a flag in the spec of a `DTensor` tells
-which, and `from_local`, `redistribute` and the backward pass of `to_local` all reset it to the first meaning. The rows
-would then be silently permuted. torch has no public way to keep the flag.
+A `_StridedShard` has two meanings. After FSDP it encodes a *shard order*: the order in which the mesh axes shard a
+dimension. After a view that flattens dimensions, it says that a rank holds several separate pieces of the dimension.
+Only a flag in the spec of a `DTensor` tells the two apart, and `from_local`, `redistribute` and the backward pass of
+`to_local` all reset it to mean a shard order. That would silently permute the rows, and torch has no public way to keep
+the flag.
 """
 
 from collections.abc import Callable, Sequence
@@ -24,44 +25,50 @@ def is_strided(placements: Sequence[Any]) -> bool:
     return any(isinstance(each, _StridedShard) for each in placements)
 
 
-def _gives_order(x: Any) -> bool:
-    """Whether its strided shards have the first meaning."""
+def _means_shard_order(x: Any) -> bool:
+    """Returns whether the strided shards of `x` encode a shard order, rather than a flattened view."""
     return bool(getattr(getattr(x, _SPEC), _FLAG, True))
 
 
-class _Placed(torch.autograd.Function):  # type: ignore[misc]
-    """`redistribute` to placements whose strided shards have the meaning that `gives_order` says."""
+class _Redistribute(torch.autograd.Function):  # type: ignore[misc]
+    """Redistributes `x` like `DTensor.redistribute`, but sets the meaning of the result's strided shards."""
 
     @staticmethod
-    def forward(ctx: Any, x: Any, placements: tuple[Any, ...], gives_order: bool) -> Any:
-        flag = {_FLAG: gives_order and is_strided(placements)}
+    def forward(ctx: Any, x: Any, placements: tuple[Any, ...], is_shard_order: bool) -> Any:
+        flag = {_FLAG: is_shard_order and is_strided(placements)}
         spec = replace(getattr(x, _SPEC), placements=placements, shard_order=None, **flag)
-        own = x.to_local()
+        source = x.to_local()
         if x.placements == placements:
-            # No element moves, as in torch. If the flag of `x` differs, one of torch's conversions has lost it.
-            ctx.way_back = placements, gives_order
-            local = own.view_as(own)
+            # As in torch, no data moves. If `x` has a different flag, one of torch's conversions has reset it.
+            ctx.backward_args = placements, is_shard_order
+            local = source.view_as(source)
         else:
-            ctx.way_back = tuple(Replicate() if each.is_partial() else each for each in x.placements), _gives_order(x)
-            local = _redistribute_local(own, getattr(x, _SPEC), spec)
+            ctx.backward_args = (
+                tuple(Replicate() if each.is_partial() else each for each in x.placements),
+                _means_shard_order(x),
+            )
+            local = _redistribute_local(source, getattr(x, _SPEC), spec)
         return DTensor(local, spec, requires_grad=x.requires_grad)
 
     @staticmethod
     def backward(ctx: Any, gradient: Any) -> tuple[Any, None, None]:
-        return _Placed.apply(gradient, *ctx.way_back), None, None
+        return _Redistribute.apply(gradient, *ctx.backward_args), None, None
 
 
 def redistribute_like(x: Any, placements: Sequence[Any], like: Any) -> Any:
-    """`x` in these placements, none of which is partial. Their strided shards mean what those of `like` do."""
+    """Redistributes `x` to `placements`, none of them partial, where strided shards mean what they do in `like`."""
     placements = tuple(placements)
-    if _gives_order(like):
+    if _means_shard_order(like):
         return x if x.placements == placements else x.redistribute(x.device_mesh, placements)
-    return _Placed.apply(x, placements, False)
+    return _Redistribute.apply(x, placements, False)
 
 
 def _a_strided_shard_cannot_be_traced(function: Callable[..., Any], *arguments: Any) -> Any:
-    """The compiler can read neither the flag nor a split factor. With `fullgraph=True` its error has this name."""
+    """Calls `function` outside the graph, since the compiler can read neither the spec's flag nor a split factor.
+
+    With `fullgraph=True`, torch's error shows this function's name, which tells the user the cause.
+    """
     return function(*arguments)
 
 
-outside_the_graph = torch.compiler.disable(_a_strided_shard_cannot_be_traced)
+call_eagerly = torch.compiler.disable(_a_strided_shard_cannot_be_traced)
