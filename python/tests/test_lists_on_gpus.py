@@ -84,6 +84,16 @@ def test_a_bad_list_gets_the_error_of_the_cpu(kind, name):
     assert str(refusal.value) == refusal_of_the_cpu(name)
 
 
+@pytest.mark.parametrize("keep_ties", [False, True])
+def test_ks_above_max_k_with_a_minimum_of_tokens(kind, keep_ties):
+    options = {"ks": [1, 7], "min_tokens_to_keep": 2, "keep_ties": keep_ties}
+    with pytest.raises(ValueError, match=r"^ks\[1\] is 7"):
+        filter_logits(kind.put(X), max_k=5, **options)
+    np.testing.assert_array_equal(
+        kind.get(filter_logits(kind.put(X), max_k=7, **options)), filter_logits(X, max_k=7, **options)
+    )
+
+
 def test_arrays_of_the_host_in_a_list(kind):
     with pytest.raises(ValueError, match=r"^lengths\[0, 1\] is 11"):
         topk(kind.put(X[None]), 2, lengths=[np.array([1, 11])])

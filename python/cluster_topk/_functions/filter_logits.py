@@ -7,6 +7,7 @@ from .._arguments.scalars import Among
 from .._frameworks import Framework, get_framework
 from .._torch.probes import guard_or_false
 from .dispatch import FILTER_LOGITS, run
+from .ranges import check_filters
 
 
 def filter_logits(
@@ -82,11 +83,15 @@ def _clamp_top_k(framework: Framework, logits: Any, min_k: int, k: Any, ks: Any,
     if scalars.is_integer(k) and not guard_or_false(k <= 0):
         framework.assume(k > 0)
         k = framework.maximum(k, min_k)
+    max_k = None if max_k is None else framework.maximum(max_k, min_k)
     if isinstance(ks, (list, tuple)):
+        # `run` will see only the array, whose values it cannot check on a GPU.
+        if framework.is_on_gpu(logits):
+            check_filters(framework, logits, {"ks": ks, "max_k": max_k})
         ks = framework.listed(logits, "ks", ks, "int64")
     if issubclass(type(ks), framework.array) and "int" in framework.dtype_name(ks.dtype):
         framework.expect_readable("ks", ks)
         with framework.device_context(ks):
             int64_ks = framework.converted(ks, "int64")
             ks = framework.module.where((int64_ks < 1) | (int64_ks >= min_k), int64_ks, min_k)
-    return {"k": k, "ks": ks, "max_k": None if max_k is None else framework.maximum(max_k, min_k)}
+    return {"k": k, "ks": ks, "max_k": max_k}
