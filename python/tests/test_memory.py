@@ -28,7 +28,7 @@ def best_of_each(x, allowed, cuts, k):
 @pytest.fixture
 def small_pieces(monkeypatch):
     """Few rows then take the layouts of many."""
-    monkeypatch.setattr(shifted, "_PIECE", 50)
+    monkeypatch.setattr(shifted, "_CHUNK_SIZE", 50)
 
 
 @pytest.mark.usefixtures("small_pieces")

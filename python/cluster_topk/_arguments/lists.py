@@ -12,57 +12,64 @@ from .scalars import converts_to, expect_readable, has_bools, wrong_dtype, wrong
 if TYPE_CHECKING:
     from .._frameworks import Framework
 
-# Of these arguments only the 64 bits count, so they may have a sign or not.
+# These arguments are 64-bit patterns, so both signed and unsigned values are accepted.
 _BIT_PATTERNS = ("seed", "position")
-# For the library's check: by its name, the shape of each argument, and its numbers if the host has them.
+# The input of the native `check_numbers`. It maps an argument's name to its shape and its flattened values, which are
+# None if the host cannot read them.
 Descriptions = dict[str, tuple[list[int], list[Any] | None]]
 
 
 class Words(list[Any]):
-    """What `token_mask` makes of a list: nested lists of int32. Any other list is a mask only if it has booleans."""
+    """A packed bitmask as nested lists of int32, as `token_mask` returns it for a list of tokens.
 
-    def __getitem__(self, place: Any) -> Any:
-        part = super().__getitem__(place)
-        return Words(part) if isinstance(place, slice) else part
+    The class marks these integers as packed bits. Any other list is a valid mask only if it holds booleans.
+    """
+
+    def __getitem__(self, index: Any) -> Any:
+        part = super().__getitem__(index)
+        return Words(part) if isinstance(index, slice) else part
 
 
-def are_words(given: Any) -> bool:
-    """Whether it is `Words`, or nested lists of them."""
-    if isinstance(given, Words):
+def are_words(value: Any) -> bool:
+    """Returns whether `value` is a `Words`, or nested lists of `Words`."""
+    if isinstance(value, Words):
         return True
-    return isinstance(given, (list, tuple)) and len(given) > 0 and all(are_words(part) for part in given)
+    return isinstance(value, (list, tuple)) and len(value) > 0 and all(are_words(part) for part in value)
 
 
-def _plain(numbers: Any) -> Any:
-    """Nested lists without subclasses, which a compiled `torch.tensor` does not take."""
-    return [_plain(each) for each in numbers] if isinstance(numbers, (list, tuple)) else numbers
+def _to_plain_lists(values: Any) -> Any:
+    """Rebuilds nested lists as plain `list`s, because `torch.tensor` rejects subclasses under `torch.compile`."""
+    return [_to_plain_lists(item) for item in values] if isinstance(values, (list, tuple)) else values
 
 
-def nested_shape(given: Any) -> list[int]:
-    """That of an array, or of nested lists by their first elements."""
-    if isinstance(given, (list, tuple)):
-        return [len(given), *(nested_shape(given[0]) if given else [])]
-    return [] if isinstance(given, (int, float)) or is_traced_numpy_number(given) else list(getattr(given, "shape", ()))
+def nested_shape(value: Any) -> list[int]:
+    """Returns the shape of an array, a scalar or nested lists. It inspects only the first element of each list."""
+    if isinstance(value, (list, tuple)):
+        return [len(value), *(nested_shape(value[0]) if value else [])]
+    return [] if isinstance(value, (int, float)) or is_traced_numpy_number(value) else list(getattr(value, "shape", ()))
 
 
-def flatten_list(numbers: Any) -> list[Any]:
-    """The elements of nested lists in one flat list."""
-    if not isinstance(numbers, (list, tuple)):
-        return [numbers]
-    return [leaf for each in numbers for leaf in flatten_list(each)]
+def flatten_list(values: Any) -> list[Any]:
+    """Returns the leaves of nested lists and tuples as one flat list. Any other value counts as a single leaf."""
+    if not isinstance(values, (list, tuple)):
+        return [values]
+    return [leaf for item in values for leaf in flatten_list(item)]
 
 
-def _signed(numbers: Any, wraps: bool) -> Any:
-    """Nested lists without unsigned dtypes, which a framework would wrap around. With `wraps` that is wanted."""
-    if not isinstance(numbers, (int, list, tuple)) and "uint" in str(getattr(numbers, "dtype", "")):
-        numbers = numbers.tolist()
-    if isinstance(numbers, (list, tuple)):
-        return [_signed(each, wraps) for each in numbers]
-    return numbers - 2**64 if wraps and type(numbers) is int and 2**63 <= numbers < 2**64 else numbers
+def _without_unsigned(values: Any, wrap_around: bool) -> Any:
+    """Replaces unsigned scalars and arrays in nested lists with Python ints, so that no value wraps silently.
+
+    With `wrap_around`, an integer from 2^63 to 2^64 - 1 becomes the negative int64 that has the same bits.
+    """
+    if not isinstance(values, (int, list, tuple)) and "uint" in str(getattr(values, "dtype", "")):
+        values = values.tolist()
+    if isinstance(values, (list, tuple)):
+        return [_without_unsigned(item, wrap_around) for item in values]
+    return values - 2**64 if wrap_around and type(values) is int and 2**63 <= values < 2**64 else values
 
 
-def _stacked_flags(framework: Framework, like: Any, name: str, flags: Any) -> Any:
-    """One array for nested lists in which some parts are arrays of booleans already."""
+def _stack_booleans(framework: Framework, like: Any, name: str, flags: Any) -> Any:
+    """Stacks nested lists of booleans, some of whose elements are already arrays, into one array."""
     if issubclass(type(flags), framework.array):
         if not has_bools(flags):
             raise wrong_dtype(f"a part of {name}", flags, "bool")
@@ -71,56 +78,60 @@ def _stacked_flags(framework: Framework, like: Any, name: str, flags: Any) -> An
         return framework.readable(name, flags)
     if not any(isinstance(leaf, framework.array) for leaf in flatten_list(flags)):
         return listed(framework, like, name, flags, "bool")
-    parts = [_stacked_flags(framework, like, name, part) for part in flags]
+    parts = [_stack_booleans(framework, like, name, part) for part in flags]
     if any(part.shape != parts[0].shape for part in parts):
         raise ValueError(f"{name} is a list whose parts differ in shape: they must have one")
     with framework.device_context(like):
         return framework.module.stack(parts)
 
 
-def listed(framework: Framework, like: Any, name: str, numbers: Sequence[Any], dtype: str) -> Any:
-    """An array of the numbers in a list, on the device of `like`."""
+def listed(framework: Framework, like: Any, name: str, values: Sequence[Any], dtype: str) -> Any:
+    """Converts the list argument `name` to an array of `dtype` on the device of `like`. `Words` become int32."""
     if framework.is_capturing(like):
         raise RuntimeError(f"{name} is a list, which a CUDA graph cannot read: pass an array")
-    if are_words(numbers):
-        return _listed_words(framework, like, name, numbers)
-    leaves = flatten_list(numbers)
+    if are_words(values):
+        return _words_to_array(framework, like, name, values)
+    leaves = flatten_list(values)
     if dtype == "bool" and any(isinstance(leaf, framework.array) for leaf in leaves):
-        return _stacked_flags(framework, like, name, numbers)
+        return _stack_booleans(framework, like, name, values)
     for leaf in leaves:
         expect_readable(name, leaf)
         if not converts_to(dtype, leaf):
             raise wrong_leaf(name, dtype, type(leaf))
     if dtype == "int64":
-        numbers = _signed(numbers, name in _BIT_PATTERNS)
-    return _converted(framework, like, name, numbers, dtype)
+        values = _without_unsigned(values, name in _BIT_PATTERNS)
+    return _list_to_array(framework, like, name, values, dtype)
 
 
-def _listed_words(framework: Framework, like: Any, name: str, words: Sequence[Any]) -> Any:
-    """A framework would take longer to read the words of a vocabulary than a call takes to select from it."""
+def _words_to_array(framework: Framework, like: Any, name: str, words: Sequence[Any]) -> Any:
+    """Converts `Words` to an int32 array on the device of `like`.
+
+    If the call is not traced, the native module flattens the lists. For a vocabulary's mask, the framework's own
+    conversion would take longer than the selection.
+    """
     if not is_compiling() and framework.dispatch_path(like, None) != "operator":
         shape = nested_shape(words)
-        if elements := _native.bytes_of_words(words, shape):
-            return framework.to_device(framework.from_bytes(elements, "int32").reshape(shape), like)
-    return _converted(framework, like, name, _plain(words), "int32")
+        if buffer := _native.bytes_of_words(words, shape):
+            return framework.to_device(framework.from_bytes(buffer, "int32").reshape(shape), like)
+    return _list_to_array(framework, like, name, _to_plain_lists(words), "int32")
 
 
-def _converted(framework: Framework, like: Any, name: str, numbers: Any, dtype: str) -> Any:
+def _list_to_array(framework: Framework, like: Any, name: str, values: Any, dtype: str) -> Any:
     try:
-        host = framework.from_list(numbers, dtype)
+        host_array = framework.from_list(values, dtype)
     except (TypeError, ValueError, OverflowError, RuntimeError) as error:
         raise ValueError(f"{name} is a list that does not make an array of {dtype}: {error}") from None
-    return framework.to_device(host, like)
+    return framework.to_device(host_array, like)
 
 
-def wrong_leaf(name: str, dtype: str, given: object) -> TypeError:
-    """For a list that holds something of the class or the dtype that is `given`."""
-    text = f"{name} is a list that does not make an array of {dtype}: it holds a {given}"
+def wrong_leaf(name: str, dtype: str, leaf_type: object) -> TypeError:
+    """Returns the error for a list with an element of the wrong type. `leaf_type` is its class or its dtype."""
+    text = f"{name} is a list that does not make an array of {dtype}: it holds a {leaf_type}"
     return TypeError(f"{text}. Words must be an array, and ids their token_mask" if name == "mask" else text)
 
 
 def bytes_of_flags(framework: Framework, like: Any, name: str, flags: Any) -> Any:
-    """Booleans as uint8, in the same memory."""
+    """Returns a uint8 view of the boolean array `flags`. A list is converted to an array first."""
     if isinstance(flags, (list, tuple)):
         flags = listed(framework, like, name, flags, "bool")
     if not issubclass(type(flags), framework.array):

@@ -1,4 +1,4 @@
-"""Between booleans and the words of a mask, by the native module or by the functions of a framework."""
+"""Checks masks, and packs boolean masks into the bitmasks that the engines read: 32-bit *words*, one bit per key."""
 
 from __future__ import annotations
 
@@ -15,32 +15,32 @@ from .shifted import from_begins
 if TYPE_CHECKING:
     from .._frameworks import Framework
 
-_WORDS = ("int32", "uint32")
+_WORD_DTYPES = ("int32", "uint32")
 
 
-def broadcasts(given: Sequence[int], shape: Sequence[int]) -> bool:
-    """As in torch and NumPy, the last dimensions line up."""
-    extra = len(shape) - len(given)
-    return extra >= 0 and all(one in (1, shape[extra + place]) for place, one in enumerate(given))
+def broadcasts(source: Sequence[int], target: Sequence[int]) -> bool:
+    """Returns whether the shape `source` broadcasts to the shape `target`, by the rules of torch and NumPy."""
+    extra_dims = len(target) - len(source)
+    return extra_dims >= 0 and all(size in (1, target[extra_dims + i]) for i, size in enumerate(source))
 
 
 def words(framework: Framework, allowed: Any) -> Any:
-    """The mask for booleans along the last dimension."""
+    """Packs the last dimension of the boolean array `allowed` into int32 words."""
     if framework.is_plain_on_cpu(allowed):
         return _native.pack_mask(framework, allowed.view(framework.module.uint8))
     if framework.is_plain_on_gpu(allowed):
         packed = _native.pack_mask_on_gpu(framework, allowed.view(framework.module.uint8))
-        # Where the kernel cannot run, as in a capture without a warm-up, the framework's own functions do.
+        # The result is None if the kernel cannot run, as in a CUDA graph capture without a warm-up.
         if packed is not None:
             return packed
     *rows, length = allowed.shape
-    count = (length + 31) // 32
+    word_count = (length + 31) // 32
     with framework.device_context(allowed):
-        # A trace cannot tell either of a length that depends on data.
+        # If the length depends on data, a trace knows neither whether padding is needed nor that its size is valid.
         if not guard_or_false(length % 32 == 0):
-            framework.assume(32 * count - length >= 0)
-            allowed = framework.padded(allowed, 32 * count, False)
-        return framework.pack_bits(allowed.reshape((*rows, count, 32)))
+            framework.assume(32 * word_count - length >= 0)
+            allowed = framework.padded(allowed, 32 * word_count, False)
+        return framework.pack_bits(allowed.reshape((*rows, word_count, 32)))
 
 
 def mask_words(
@@ -52,7 +52,11 @@ def mask_words(
     has_row_map: bool,
     options: dict[str, Any] | None,
 ) -> Any:
-    """The words of a mask, or an `Overlapping`, beside an array `like` of this shape with rows along `dim`."""
+    """Converts `mask` to words for keys of this `shape`, whose rows run along `dim`. The native module calls this.
+
+    Returns an array, or an `Overlapping` for some ragged rows. A list is copied to the device of `like`. `has_row_map`
+    says whether the call has `mask_rows`, so that `mask` is a table from which each row picks its mask.
+    """
     if isinstance(mask, (list, tuple)):
         mask = framework.listed(like, "mask", mask, "bool")
     if not issubclass(type(mask), framework.array):
@@ -60,7 +64,7 @@ def mask_words(
     options = {name: value for name, value in (options or {}).items() if value is not None}
     shape = list(shape) or [1]
     dtype = framework.dtype_name(mask.dtype)
-    if dtype in _WORDS:
+    if dtype in _WORD_DTYPES:
         expect_words(list(mask.shape), shape, dim, options.get("max_length"))
         return mask
     if dtype != "bool":
@@ -69,7 +73,7 @@ def mask_words(
     has_begins = any(name in options for name in ("starts", "offsets", "begins"))
     if has_begins and has_row_map:
         raise TypeError("with starts or ragged rows, booleans belong to the keys of x: leave mask_rows out")
-    packed = _whole_rows(framework, mask, shape, dim, has_row_map)
+    packed = _pack_whole_rows(framework, mask, shape, dim, has_row_map)
     if has_begins:
         return from_begins(framework, packed, shape[dim], options)
     if has_row_map or len(packed.shape) == 1:
@@ -86,34 +90,37 @@ def mask_bytes(framework: Framework, mask: Any, shape: Sequence[int], dim: int) 
     return mask.view(framework.module.uint8) if framework.is_plain_on_gpu(mask) else None
 
 
-def expect_words(given: list[int], shape: list[int], dim: int, max_length: Any) -> None:
-    """Refuses words of the `given` shape, unless a row needs exactly so many. The keys have this `shape`.
+def expect_words(mask_shape: list[int], shape: list[int], dim: int, max_length: Any) -> None:
+    """Checks that a packed mask has exactly the words that a row needs, with or without `max_length`.
 
-    Ids, or the words of other rows, would select other keys without any error.
+    `shape` is the shape of the keys. Without this check, token ids or a mask for rows of another length would silently
+    select the wrong keys.
     """
     length = shape[dim]
     longest = length if max_length is None else min(int(max_length), length)
-    if given and given[-1] in ((length + 31) // 32, (longest + 31) // 32):
+    if mask_shape and mask_shape[-1] in ((length + 31) // 32, (longest + 31) // 32):
         return
-    needed, are_flags = (longest + 31) // 32, given == shape or given[-1:] == [length]
-    text = f"mask has the shape {given}, and its integers are words of 32 keys: "
-    text += f"rows of {longest} keys must have {needed} each"
-    if given and given[-1] > needed and not are_flags:
-        raise ValueError(f"{text}. Of wider words pass the slice mask[..., :{needed}]")
-    raise (TypeError if are_flags else ValueError)(
-        f"{text}. A flag for each key must be a bool, and ids their token_mask"
+    needed_words, has_one_per_key = (longest + 31) // 32, mask_shape == shape or mask_shape[-1:] == [length]
+    message = f"mask has the shape {mask_shape}, and its integers are words of 32 keys: "
+    message += f"rows of {longest} keys must have {needed_words} each"
+    if mask_shape and mask_shape[-1] > needed_words and not has_one_per_key:
+        raise ValueError(f"{message}. Of wider words pass the slice mask[..., :{needed_words}]")
+    raise (TypeError if has_one_per_key else ValueError)(
+        f"{message}. A flag for each key must be a bool, and ids their token_mask"
     )
 
 
 def has_words(framework: Framework, mask: Any) -> bool:
+    """Returns whether `mask`, which may be an array or a list, is already packed."""
     is_array = issubclass(type(mask), framework.array)
-    return framework.dtype_name(mask.dtype) in _WORDS if is_array else are_words(mask)
+    return framework.dtype_name(mask.dtype) in _WORD_DTYPES if is_array else are_words(mask)
 
 
 def expect_unambiguous_words(framework: Framework, x: Any, dim: Any, options: Mapping[str, Any]) -> None:
-    """Refuses words that `pack_mask` could have made of booleans for `x`, if these would select other keys.
+    """Rejects a packed mask if `pack_mask(booleans)` would select other keys than the booleans themselves.
 
-    Only the public functions do so. The operators take such words, since exported programs may have them.
+    `pack_mask` packs the last dimension from its first element, but the engines count bits along `dim` from the start
+    of each row. The operators skip this check, because exported programs may contain such masks.
     """
     mask: Any = options.get("mask")
     if not has_words(framework, mask):
@@ -137,7 +144,7 @@ def expect_unambiguous_words(framework: Framework, x: Any, dim: Any, options: Ma
 
 
 def expect_one_reading(shape: Sequence[int], dim: int) -> None:
-    """Refuses booleans of one dimension along `dim`, if torch would line them up with the last of this `shape`."""
+    """Rejects a 1-D boolean mask along `dim` that torch's broadcasting would apply to the last dimension instead."""
     length = shape[dim]
     if dim != len(shape) - 1 and length == shape[-1] > 1:
         along_dim = [length, *[1] * (len(shape) - 1 - dim)]
@@ -147,42 +154,42 @@ def expect_one_reading(shape: Sequence[int], dim: int) -> None:
         )
 
 
-def expect_booleans(given: list[int], shape: list[int], dim: int) -> None:
-    """Refuses booleans of the `given` shape, unless they are one row along `dim`, or broadcast to the keys' `shape`."""
-    if given == [shape[dim]]:
+def expect_booleans(mask_shape: list[int], shape: list[int], dim: int) -> None:
+    """Checks that a boolean mask either is a single row along `dim`, or broadcasts to the `shape` of the keys."""
+    if mask_shape == [shape[dim]]:
         expect_one_reading(shape, dim)
-    # One dimension is always a row.
-    elif len(given) == 1 and given != [1]:
+    # A one-dimensional mask always runs along `dim`, so it is not broadcast along the last dimension.
+    elif len(mask_shape) == 1 and mask_shape != [1]:
         required = f"{shape} or [{shape[dim]}]" if len(shape) > 1 else f"{shape}"
-        raise ValueError(f"mask has the shape {given}: as booleans it must be {required}")
-    elif not broadcasts(given, shape):
-        raise ValueError(f"mask has the shape {given}: as booleans it must be {shape}, or broadcast to that")
+        raise ValueError(f"mask has the shape {mask_shape}: as booleans it must be {required}")
+    elif not broadcasts(mask_shape, shape):
+        raise ValueError(f"mask has the shape {mask_shape}: as booleans it must be {shape}, or broadcast to that")
 
 
-def _whole_rows(framework: Framework, mask: Any, shape: list[int], dim: int, has_row_map: bool) -> Any:
-    """The words for the rows of an array of this shape, each from its first element on.
+def _pack_whole_rows(framework: Framework, mask: Any, shape: list[int], dim: int, has_row_map: bool) -> Any:
+    """Packs a boolean mask for keys of this `shape`, starting at the first element of each row along `dim`.
 
-    Rows that are the same are packed once, so the result may have to be broadcast.
+    A mask row that several rows share is packed only once, so the caller may have to broadcast the result.
     """
-    given = list(mask.shape)
+    mask_shape = list(mask.shape)
     length = shape[dim]
     if not has_row_map:
-        expect_booleans(given, shape, dim)
-    # One row that all rows share, or with a row map a table of rows.
-    shared_dimensions = 2 if has_row_map else 1
-    if len(given) == shared_dimensions and given[-1] == length:
+        expect_booleans(mask_shape, shape, dim)
+    # The mask needs no broadcasting if it is one row that all rows share, or the table that `mask_rows` indexes.
+    shared_ndim = 2 if has_row_map else 1
+    if len(mask_shape) == shared_ndim and mask_shape[-1] == length:
         return words(framework, mask)
     if has_row_map:
-        raise ValueError(f"mask has the shape {given}: as booleans it must be [masks, {length}]")
-    distinct = [1] * (len(shape) - len(given)) + given
-    distinct[dim] = length
-    if distinct != given:
-        mask = framework.module.broadcast_to(mask, tuple(distinct))
+        raise ValueError(f"mask has the shape {mask_shape}: as booleans it must be [masks, {length}]")
+    unique_shape = [1] * (len(shape) - len(mask_shape)) + mask_shape
+    unique_shape[dim] = length
+    if unique_shape != mask_shape:
+        mask = framework.module.broadcast_to(mask, tuple(unique_shape))
     return words(framework, framework.moved_last(mask, dim))
 
 
 def flattened(framework: Framework, x: Any, mask: Any) -> Any:
-    """The mask for all of `x` as one row. Words count along that row already."""
+    """Flattens `mask` for a call that treats all of `x` as one row. A packed mask already refers to that row."""
     if isinstance(mask, (list, tuple)):
         mask = framework.listed(x, "mask", mask, "bool")
     if not issubclass(type(mask), framework.array):

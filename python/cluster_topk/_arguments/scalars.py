@@ -4,7 +4,7 @@ The operator and sharded paths get their arguments from `parse`, and do not chec
 paths skip `parse` to save time: the native module reads plain Python values itself, and calls `bits`, `number` or
 `flag` for any other value. Ranges and allowed strings are left to the native module on every path.
 
-While torch traces a call, a number may be a symbol. Comparing it would add a guard to the trace.
+While torch traces a call, a scalar may be a *symbol* (`SymInt` or `SymFloat`). Comparing one adds a guard to the trace.
 """
 
 import sys
@@ -29,9 +29,9 @@ Parser = Callable[[str, Any], Any]
 Parsers = Mapping[str, Parser]
 Among = Literal["survivors", "vocabulary"]
 
-# The greatest `k` of a function that allows one above the length of the rows.
+# The largest `k` for the functions that allow `k` to exceed the row length.
 MAX_K = 2**31 - 1
-# None stands for these if a call leaves them out, since `x` may come as `input`.
+# These arguments are required, but default to None so that `x` can also be passed as `input`.
 _REQUIRED = ("x", "logits", "k")
 FLOAT_PARAMETERS = ("temperature", "min_p", "top_p")
 # The parameters of sampling that take a scalar, or an array or list with one value per row.
@@ -56,7 +56,7 @@ def unsupported_dtensor(name: str) -> TypeError:
 
 
 def has_multiple_values(value: Any) -> bool:
-    """Whether it is a list, or an array of any library that cannot stand for one number."""
+    """Returns whether `value` is a list, tuple or range, or an array that does not have exactly one element."""
     return isinstance(value, (list, tuple, range)) or any(size != 1 for size in getattr(value, "shape", ()))
 
 
@@ -71,24 +71,24 @@ def _not_a_number(name: str, value: Any, required: str) -> TypeError:
 
 
 def expect_one_k(k: Any) -> None:
-    """For a function that has no `ks`, which the usual refusal would advise."""
+    """Rejects a per-row `k` in a function without `ks`, where the usual error message would suggest `ks`."""
     if not isinstance(k, int) and has_multiple_values(k):
         raise wrong_type("k", k, "one integer for all rows")
 
 
-def expect_within_limit(what: str, number: Any) -> None:
-    """Refuses too large a number, for a caller that would copy arrays before the native module does so."""
-    # A condition on a symbol would limit the sizes of an exported program.
-    if isinstance(number, int) and not may_be_symbolic(number) and number > MAX_K:
-        raise ValueError(f"{what} is {number}: it must be at most {MAX_K}")
+def expect_within_limit(what: str, value: Any) -> None:
+    """Rejects a size above `MAX_K` early, for callers that copy arrays before the native module can check it."""
+    # Comparing a symbol would restrict the dynamic shapes of an exported program.
+    if isinstance(value, int) and not may_be_symbolic(value) and value > MAX_K:
+        raise ValueError(f"{what} is {value}: it must be at most {MAX_K}")
 
 
 def expect_length(length: int) -> None:
-    """The same for the length of a row."""
     expect_within_limit("max_length, or the length of a row,", length)
 
 
 def is_readable(value: Any) -> bool:
+    """Returns False for a tensor with too little storage or a NumPy array with masked elements, and otherwise True."""
     if isinstance(value, (int, float)):
         return True
     if is_tensor(value):
@@ -100,7 +100,7 @@ def is_readable(value: Any) -> bool:
 
 
 def expect_readable(name: str, value: Any) -> None:
-    """Refuses an array whose memory does not hold its values. One without dimensions may stand for a number."""
+    """Raises if `is_readable(value)` is false. Scalar arguments need this too, since they may be 0-d arrays."""
     if is_readable(value):
         return
     if is_tensor(value):
@@ -109,15 +109,15 @@ def expect_readable(name: str, value: Any) -> None:
 
 
 def is_bool(value: Any) -> bool:
-    """Whether it is a bool of Python or of NumPy."""
-    # The compiler of older versions of torch knows no names of classes.
+    """Returns whether `value` is a Python or NumPy bool."""
+    # Python scalars return early, because older versions of Dynamo cannot trace `type(value).__name__`.
     if isinstance(value, (int, float)):
         return isinstance(value, bool)
     return not is_traced_numpy_number(value) and type(value).__name__ in ("bool", "bool_")
 
 
 def has_bools(value: Any) -> bool:
-    """Whether it is a bool, or an array of them. Either would pass for a number."""
+    """Returns whether `value` is a bool or a boolean array. Either would silently convert to a number."""
     if isinstance(value, (int, float)):
         return isinstance(value, bool)
     if is_traced_numpy_number(value):
@@ -126,6 +126,7 @@ def has_bools(value: Any) -> bool:
 
 
 def flag(name: str, value: Any) -> bool:
+    """Parses a boolean argument, which must be a Python or NumPy bool."""
     if type(value) is bool:
         return value
     if not is_bool(value):
@@ -134,7 +135,7 @@ def flag(name: str, value: Any) -> bool:
 
 
 def unwrap_integer(value: Any) -> Any:
-    """The int for an integer in any other form, such as an array without dimensions. All else stays as it is."""
+    """Converts an integer-like value, such as a 0-d array, to an int. Returns any other value unchanged."""
     if value is None or isinstance(value, (int, float)) or is_symbol(value) or has_bools(value):
         return value
     if is_traced_numpy_number(value):
@@ -145,16 +146,17 @@ def unwrap_integer(value: Any) -> Any:
         index(value)
     except TypeError:
         return value
-    # Unlike `index`, this has `jit.trace` warn that it records a constant.
+    # Unlike `index`, `int` makes `torch.jit.trace` warn that it records the value as a constant.
     return int(value)
 
 
 def is_integer(value: Any) -> bool:
-    """As in torch, a bool is none: it is a flag in the wrong place."""
+    """Returns whether `value` is an int or a `SymInt`. As in torch, a bool is not: it is likely a misplaced flag."""
     return (isinstance(value, int) and not isinstance(value, bool)) or is_symbol(value)
 
 
 def any_integer(name: str, value: Any) -> Any:
+    """Parses an integer argument of any magnitude."""
     if type(value) is int:
         return value
     value = unwrap_integer(value)
@@ -185,8 +187,8 @@ def _too_large(name: str) -> OverflowError:
 
 
 def bits(name: str, value: Any) -> Any:
-    """An integer of 64 bits, with or without a sign."""
-    # `guard_or_false` is slow. It is needed only for symbols, which the compiler shows as ints.
+    """Parses an integer argument that must fit in either int64 or uint64."""
+    # This fast path avoids the slow `guard_or_false`. Under Dynamo it is unsafe, because symbols look like ints.
     if type(value) is int and not is_compiling() and -(2**63) <= value < 2**64:
         return value
     value = any_integer(name, value)
@@ -202,6 +204,7 @@ def _expect_int64(name: str, value: Any) -> Any:
 
 
 def integer(name: str, value: Any) -> Any:
+    """Parses an integer argument that must fit in int64."""
     return _expect_int64(name, bits(name, value))
 
 
@@ -213,20 +216,22 @@ def _signed_bits(name: str, value: Any) -> Any:
 
 def _to_float(value: Any) -> Any:
     """Returns `float(value)`, without flushing a subnormal NumPy scalar to zero."""
-    # Other classes may call into torch. Its worker threads could start then, and would inherit our mode for good.
+    # Only NumPy scalars are converted in the default floating-point mode. Other types may call into torch, which could
+    # start its worker threads, and those threads would inherit the mode permanently.
     if not is_compiling() and type(value).__module__ == "numpy":
         return _native.call_in_default_float_mode(lambda: float(value))
     return float(value)
 
 
 def number(name: str, value: Any) -> Any:
+    """Parses a real-valued argument, and returns a float or a `SymFloat`."""
     if type(value) is float or is_float_symbol(value):
         return value
     expect_readable(name, value)
-    # `float` would also read a text, and those of NumPy have its method.
-    has_method = isinstance(value, (int, float)) or hasattr(value, "__float__") or hasattr(value, "__index__")
+    # `float` would also parse a string. NumPy's strings have `__float__`, so strings need their own check.
+    is_convertible = isinstance(value, (int, float)) or hasattr(value, "__float__") or hasattr(value, "__index__")
     try:
-        if has_method and not isinstance(value, (str, bytes)) and not has_bools(value):
+        if is_convertible and not isinstance(value, (str, bytes)) and not has_bools(value):
             return _to_float(value)
     except OverflowError:
         raise _too_large(name) from None
@@ -298,7 +303,7 @@ def parse_for_operator(parsers: Parsers, arguments: Mapping[str, Any]) -> dict[s
 
 
 def top_k_arguments(k: Any, ks: Any, max_k: Any) -> dict[str, Any]:
-    """The arguments by name, if they fit together."""
+    """Checks that `k`, `ks` and `max_k` are a valid combination, and returns them as a dictionary."""
     if k is not None and not isinstance(k, int) and has_multiple_values(k):
         raise wrong_type("k", k, "one integer for all rows. For a k of each row pass them as ks, in its place")
     if k is not None and ks is not None:
@@ -313,7 +318,7 @@ def top_k_arguments(k: Any, ks: Any, max_k: Any) -> dict[str, Any]:
 
 
 def filter_arguments(temperature: Any, min_p: Any, top_p: Any, top_p_among: Among) -> dict[str, Any]:
-    """The arguments by name. In place of None stands the number that turns that filter off."""
+    """Returns the sampling filters as a dictionary, with each None replaced by the value that has no effect."""
     return {
         "top_p_among": top_p_among,
         "temperature": 1.0 if temperature is None else temperature,
@@ -323,6 +328,7 @@ def filter_arguments(temperature: Any, min_p: Any, top_p: Any, top_p_among: Amon
 
 
 def checked_best_groups(groups: Any, best_groups: Any) -> Any:
+    """Returns `best_groups` for `route`. It may be omitted only if there is a single group, and is then 1."""
     if best_groups is not None:
         return best_groups
     groups = any_integer("groups", groups)
@@ -331,10 +337,11 @@ def checked_best_groups(groups: Any, best_groups: Any) -> Any:
     return 1
 
 
-def checked_min_tokens(given: Any) -> Any:
-    if given is None:
+def checked_min_tokens(min_tokens: Any) -> Any:
+    """Parses `min_tokens_to_keep`, for which None means 0."""
+    if min_tokens is None:
         return 0
-    given = any_integer("min_tokens_to_keep", given)
-    if guard_or_false(given < 0):
-        raise ValueError(f"min_tokens_to_keep is {given}: it must not be negative")
-    return given
+    min_tokens = any_integer("min_tokens_to_keep", min_tokens)
+    if guard_or_false(min_tokens < 0):
+        raise ValueError(f"min_tokens_to_keep is {min_tokens}: it must not be negative")
+    return min_tokens

@@ -22,24 +22,26 @@ _AUTOGRAD = getattr(DispatchKey, "AutogradFunctionality", DispatchKey.AutogradOt
 
 
 def choose_path(x: Tensor, out: Any) -> DispatchPath:
-    """The first row that holds decides. Compiled code has only the first three, in `compiled_path`.
+    """Returns the dispatch path for a call on `x`. Under `torch.compile`, `compiled_path` is used instead.
 
-    | the call | path | why |
+    The first matching row decides:
+
+    | condition | path | reason |
     | --- | --- | --- |
-    | is of a `DTensor` | sharded | each rank has only some rows |
-    | is of a nested tensor | operator | its checks refuse the tensor, before anything asks for a shape |
-    | is compiled or traced, is of a subclass, or runs in a dispatch mode | operator | they must see it |
-    | runs in forward mode, or is of a negated view | operator | the tangent or the sign would be lost |
-    | has `out`, and it or `x` needs a gradient, or it is a negated view | operator | torch must see the write |
-    | has `out` | direct | the native module refuses tensors without memory |
-    | is of a meta tensor, or runs in `vmap` or `torch.func` | operator | the tensor has no memory |
-    | has no `x` that `needs_gradient` | direct | |
-    | is of a tensor that has outlived its transform | operator | it has no memory either |
-    | is any other | gradient | |
+    | `x` is a `DTensor` | sharded | each rank has only a shard |
+    | `x` is nested | operator | that path rejects it before anything reads its shape |
+    | tracing, a tensor subclass or a dispatch mode | operator | each must be able to intercept the call |
+    | forward-mode AD, or `x` is a negated view | operator | the tangent or the sign would be lost |
+    | with `out`: it or `x` needs a gradient, or it is a negated view | operator | torch must see the write |
+    | any other call with `out` | direct | the native module rejects tensors without memory |
+    | `x` is a meta tensor, or inside `vmap` or `torch.func` | operator | the tensor has no memory |
+    | `needs_gradient(x)` is false | direct | |
+    | `x` is a wrapper that has outlived its transform | operator | the tensor has no memory |
+    | otherwise | gradient | |
 
-    Within an operator, `operators/gradients.py` asks `needs_gradient` again, once for each transform.
+    On the operator path, `operators/gradients.py` checks `needs_gradient` again for each transform.
     """
-    # Every call passes here, and each check shows in its time. So they are not functions of their own.
+    # The checks are inlined, because every call runs them and a function call adds measurable overhead.
     if type(x) is not Tensor and not _is_plain_parameter(type(x)):
         return "sharded" if is_distributed(x) else "operator"
     if _dispatch_modes() or is_tracing() or (_function_modes() and _is_key_included(DispatchKey.PreDispatch)):
@@ -52,18 +54,20 @@ def choose_path(x: Tensor, out: Any) -> DispatchPath:
         if x.requires_grad and needs_gradient(x):
             return "operator" if is_wrapped(x) else "gradient"
         return "direct"
-    if x.requires_grad and _is_watched(x):
+    if x.requires_grad and _is_tracked(x):
         return "operator"
     try:
         values = out[0]
-        return "operator" if (values.requires_grad and _is_watched(values)) or values.is_neg() else "direct"
+        return "operator" if (values.requires_grad and _is_tracked(values)) or values.is_neg() else "direct"
     except (AttributeError, LookupError, TypeError):
-        return "direct"  # the native module says what is wrong with it
+        return "direct"  # the native module reports the invalid `out`
 
 
 def is_observed() -> bool:
-    """Whether a compiler or a mode sees torch's functions. A selective checkpoint may then have saved any result, so
-    none may be changed in place."""
+    """Returns whether a compiler or a dispatch mode intercepts torch's operators.
+
+    Selective activation checkpointing may then have saved any intermediate result, so none may be modified in place.
+    """
     return bool(torch.compiler.is_compiling() or _dispatch_modes())
 
 
@@ -73,12 +77,14 @@ def expect_not_nested(name: str, x: Any) -> None:
 
 
 def compiled_path(name: str, x: Tensor) -> DispatchPath:
+    """Returns the dispatch path for a call under `torch.compile`."""
     expect_not_nested(name, x)
     return "sharded" if is_distributed(x) else "operator"
 
 
 def is_distributed(x: Any) -> bool:
-    # The compiler would compile a plain call again when a module that it has looked for is imported.
+    """Returns whether `x` is a `DTensor`, without importing `torch.distributed`."""
+    # Plain tensors return early. Dynamo guards on the lookup below, and would recompile once the module is imported.
     if x is None or type(x) in (Tensor, Parameter):
         return False
     module = sys.modules.get("torch.distributed.tensor")
@@ -86,23 +92,23 @@ def is_distributed(x: Any) -> bool:
 
 
 def needs_gradient(x: Tensor) -> bool:
-    """Whether autograd would record a function of torch's own for `x`.
+    """Returns whether autograd would record a built-in torch operator that is applied to `x`.
 
-    Whatever the grad mode is, torch's dispatcher skips autograd in inference mode, for a tensor that was made in that
-    mode, and below a kernel of autograd, such as in a `__torch_dispatch__`.
+    Regardless of the grad mode, the dispatcher skips autograd in inference mode, for inference tensors, and below an
+    autograd kernel, such as inside `__torch_dispatch__`.
     """
     return bool(
         x.requires_grad and torch.is_grad_enabled() and not _is_key_excluded(_AUTOGRAD) and not x.is_inference()
     )
 
 
-def _is_watched(x: Tensor) -> Any:
-    """Whether autograd or a transform follows this tensor, which requires a gradient."""
+def _is_tracked(x: Tensor) -> Any:
+    """Returns whether autograd or a `torch.func` transform tracks `x`, which must have `requires_grad` set."""
     return needs_gradient(x) or are_transforms_active()
 
 
 def _is_plain_parameter(cls: type[Tensor]) -> bool:
-    """Whether the class is that of parameters, or a subclass that leaves torch's functions as they are."""
+    """Returns whether `cls` is `Parameter`, or a subclass of it that does not intercept torch's functions."""
     return (
         issubclass(cls, Parameter)
         and cls.__torch_function__ is Parameter.__torch_function__

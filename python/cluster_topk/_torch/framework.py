@@ -1,4 +1,4 @@
-"""torch as a framework: what the native module and the direct path need of it."""
+"""Implements `Framework` for torch: the tensor operations that the native module and the direct path need."""
 
 import sys
 from collections.abc import Sequence
@@ -27,25 +27,26 @@ _graph_task = private.GRAPH_TASK.get()
 _saved_tensor_hooks = private.SAVED_TENSOR_HOOKS.or_else(None)
 
 
-def _expect_one_array(name: str, x: Any) -> None:
+def _reject_nested_or_distributed(name: str, x: Any) -> None:
     dispatch_paths.expect_not_nested(name, x)
     if dispatch_paths.is_distributed(x):
         raise unsupported_dtensor(name)
 
 
 def _may_be_checkpointed() -> Any:
-    """Whether a checkpoint may run this call twice, even if its keys have no gradient."""
-    # torch turns forward mode off in the `forward` of a `Function`, where the reentrant form has its first pass.
+    """Returns whether activation checkpointing may run this call twice, even if its input needs no gradient."""
+    # A reentrant checkpoint runs its first pass in the `forward` of an `autograd.Function`, where torch disables
+    # forward-mode AD. Inference mode disables it too.
     is_in_function = not _is_forward_mode_enabled() and not torch.is_inference_mode_enabled()
     is_in_backward = _graph_task() != -1
     return is_in_function or is_in_backward or _has_saved_tensor_hooks()
 
 
 def _has_saved_tensor_hooks() -> bool:
-    """The other form of checkpoint sets these around both passes."""
+    """Returns whether saved-tensor hooks may be active. A non-reentrant checkpoint sets them in both passes."""
     if _saved_tensor_hooks is None:
         return not torch.is_inference_mode_enabled()
-    return _saved_tensor_hooks(True) is not None
+    return _saved_tensor_hooks(True) is not None  # the argument is `ignore_is_tracing`
 
 
 def _may_autocast() -> Any:
@@ -88,21 +89,21 @@ class Torch(Framework):
     def converted(self, x: Tensor, dtype: str) -> Tensor:
         return x.to(getattr(torch, dtype), memory_format=torch.contiguous_format, copy=True)
 
-    def from_list(self, numbers: Any, dtype: str) -> Tensor:
-        return torch.tensor(numbers, dtype=getattr(torch, dtype), device="cpu")
+    def from_list(self, values: Any, dtype: str) -> Tensor:
+        return torch.tensor(values, dtype=getattr(torch, dtype), device="cpu")
 
-    def from_bytes(self, elements: bytearray, dtype: str) -> Tensor:
-        return torch.frombuffer(elements, dtype=getattr(torch, dtype))
+    def from_bytes(self, buffer: bytearray, dtype: str) -> Tensor:
+        return torch.frombuffer(buffer, dtype=getattr(torch, dtype))
 
-    def to_device(self, host: Tensor, like: Tensor) -> Tensor:
-        # The driver has read memory that is not pinned when this returns.
-        return host.to(like.device, non_blocking=True)
+    def to_device(self, host_array: Tensor, like: Tensor) -> Tensor:
+        # `non_blocking` is safe for pageable memory, because the driver has read it by the time the call returns.
+        return host_array.to(like.device, non_blocking=True)
 
-    def assign(self, to: Tensor, source: Tensor) -> None:
-        to.copy_(source)
+    def assign(self, target: Tensor, source: Tensor) -> None:
+        target.copy_(source)
 
-    def put(self, to: Tensor, places: Tensor, value: bool) -> Tensor:
-        return to.scatter(-1, places, value)
+    def put(self, target: Tensor, indices: Tensor, value: bool) -> Tensor:
+        return target.scatter(-1, indices, value)
 
     def pack_bits(self, bits: Tensor) -> Tensor:
         shifts = torch.arange(32, dtype=torch.int32, device=bits.device)
@@ -123,24 +124,24 @@ class Torch(Framework):
         with torch.cuda.device(like.device):
             return bool(torch.cuda.is_current_stream_capturing())
 
-    def move_dim(self, x: Tensor, dim: int, place: int) -> Tensor:
+    def move_dim(self, x: Tensor, dim: int, destination: int) -> Tensor:
         # `vmap` has no rule for `moveaxis`.
-        return x.movedim(dim, place)
+        return x.movedim(dim, destination)
 
     def strided(self, x: Tensor, shape: tuple[int, ...], strides: tuple[int, ...]) -> Tensor:
         return x.as_strided(shape, strides)
 
-    def minimum(self, one: int, other: int) -> Any:
-        return torch.sym_min(one, other) if is_symbol(one) or is_symbol(other) else min(one, other)
+    def minimum(self, a: int, b: int) -> Any:
+        return torch.sym_min(a, b) if is_symbol(a) or is_symbol(b) else min(a, b)
 
-    def maximum(self, one: int, other: int) -> Any:
-        return torch.sym_max(one, other) if is_symbol(one) or is_symbol(other) else max(one, other)
+    def maximum(self, a: int, b: int) -> Any:
+        return torch.sym_max(a, b) if is_symbol(a) or is_symbol(b) else max(a, b)
 
     def assume(self, condition: Any) -> None:
         _check(condition)
 
     def can_stack(self, parts: Sequence[Any]) -> bool:
-        # Under autocast `stack` refuses floats of 16 bits unless they are of autocast's own dtype.
+        # Under autocast, `stack` rejects 16-bit floats unless they have autocast's own dtype.
         return parts[0].dtype not in (torch.float16, torch.bfloat16) or not _may_autocast()
 
     def concatenate_padded(self, parts: Sequence[Any], length: int, value: float) -> Any:
@@ -155,7 +156,7 @@ class Torch(Framework):
             return torch.cat(tuple(parts), dim)
 
     def expect_readable(self, name: str, x: Any) -> None:
-        _expect_one_array(name, x)
+        _reject_nested_or_distributed(name, x)
         expect_readable(name, x)
 
     def readable_parts(self, name: str, parts: Sequence[Any]) -> Sequence[Any]:
@@ -167,8 +168,8 @@ class Torch(Framework):
     def unwrapped(self, name: str, x: Any) -> Any:
         if type(x) is Parameter:
             return x
-        _expect_one_array(name, x)
-        # As torch's own functions do, this has the stream wait for a collective that may still run.
+        _reject_nested_or_distributed(name, x)
+        # Like torch's own operators, make the stream wait for an asynchronous collective that produces `x`.
         is_pending = private.PENDING_RESULT.module in sys.modules and isinstance(x, private.PENDING_RESULT.get())
         return x.trigger_wait() if is_pending else x
 
@@ -180,12 +181,12 @@ class Torch(Framework):
             return TypeError(f"{name} is quantized: pass its dequantize(), or its int_repr()")
         if x.layout != torch.strided:
             return RuntimeError(f"{name} cannot be exported by DLPack: its storage is not strided. Pass its to_dense()")
-        # Older versions notice a shrunk storage themselves.
+        # In older versions of torch, the export itself fails for a storage that has been shrunk.
         expect_readable(name, x)
         return super().refusal(name, x, error)
 
     def must_repeat(self, x: Tensor) -> bool:
-        # Within an operator `x` shows no gradient. There `calls/determinism.py` has seen to it.
+        # Inside an operator, `needs_gradient` is false. `calls/determinism.py` has already adjusted the options there.
         is_requested = torch.are_deterministic_algorithms_enabled()
         return bool(is_requested or dispatch_paths.needs_gradient(x) or _may_be_checkpointed())
 
@@ -197,12 +198,12 @@ class Torch(Framework):
     def are_plain_on_cpu(self, parts: Sequence[Any]) -> bool:
         if torch.compiler.is_compiling():
             return False
-        # Only these differ between tensors of one class. The native module refuses what else is not plain.
+        # Only these properties need a check for each tensor. The native module rejects any other unsuitable part.
         are_alike = all(type(part) is Tensor and not part.requires_grad and not part.is_neg() for part in parts)
         return are_alike and self.is_plain_on_cpu(parts[0])
 
     def is_plain_on_gpu(self, x: Tensor) -> bool:
-        # A build for ROCm also calls its tensors CUDA's.
+        # ROCm builds of torch also report `is_cuda`.
         if torch.compiler.is_compiling() or torch.version.hip is not None:
             return False
         return x.is_cuda and x.layout == torch.strided and self.dispatch_path(x, None) == "direct"

@@ -1,7 +1,8 @@
-"""The gradient path: calls that need a gradient, and nothing else of torch.
+"""The gradient path: eager calls that need autograd, but involve no compiler, transform or mode.
 
-They call the native module themselves, since the two passes through an operator take the host many times as long as
-a small call. Their results get the same nodes in autograd's graph as the operators' do; `items.py` says why they must.
+These functions call the native module directly, because dispatching an operator twice (for autograd, then for the
+device) takes many times as long as a small call. The results get the same autograd nodes as on the operator path.
+`derivatives/items.py` explains why they must.
 """
 
 from functools import partial
@@ -24,34 +25,35 @@ from .derivatives.selected_values import indices_are_positions, may_be_padded, s
 from .derivatives.weights import keeps_softmax, weights_with_gradient
 from .framework import TORCH
 
-# What the operator `select` does for an `x` with a gradient, without torch's dispatcher.
-_select_in_general = partial(call_select, partial(select_with_gradient, run_select))
+# Handles every option, like the operator `select` for an `x` that requires grad, but bypasses torch's dispatcher.
+_general_select = partial(call_select, partial(select_with_gradient, run_select))
 
 
-# Each step of Python shows in the time of these two. Their usual calls keep the values of the native module, and give
-# autograd a copy of the indices, which the caller may write before the backward pass.
+# Python overhead matters in `topk` and `select`, so both have a fast path for common calls. It uses the native module's
+# values as they are, and saves a copy of the indices, since the caller may modify them before the backward pass.
 def topk(x: Tensor, k: int, dim: int, largest: bool, sorted: bool, options: Any) -> Any:
     if not x.ndim or (options and not indices_are_positions(options)):
         as_topk = options.get("offsets") is None and options.get("begins") is None
-        return _select_in_general(x, *parse_call(x, k, dim, largest, sorted, options), WANTED_BY_TOPK, as_topk)[:2]
+        return _general_select(x, *parse_call(x, k, dim, largest, sorted, options), WANTED_BY_TOPK, as_topk)[:2]
     values, indices = _native.topk(TORCH, (x, k, dim, largest, sorted, options), None)
-    places = indices.to(torch.int64, copy=True) if "index_dtype" in options else indices.clone()
-    return with_gradient(x, (index(dim), places, values, may_be_padded(options, is_k_within_rows=True))), indices
+    saved_indices = indices.to(torch.int64, copy=True) if "index_dtype" in options else indices.clone()
+    return with_gradient(x, (index(dim), saved_indices, values, may_be_padded(options, is_k_within_rows=True))), indices
 
 
 def select(x: Tensor, k: int, dim: int, largest: bool, sorted: bool, wanted: tuple[Any, ...], options: Any) -> Any:
     values, indices, raw_indices, item_counts, kth_values, better_counts, tie_counts = wanted
-    gives_no_array = type(indices) is type(item_counts) is type(better_counts) is type(tie_counts) is bool
-    is_usual = gives_no_array and raw_indices is kth_values is False
-    if not is_usual or not x.ndim or (options and not indices_are_positions(options)):
-        return _select_in_general(x, *parse_call(x, k, dim, largest, sorted, options), wanted)
+    has_no_output_array = type(indices) is type(item_counts) is type(better_counts) is type(tie_counts) is bool
+    is_common = has_no_output_array and raw_indices is kth_values is False
+    if not is_common or not x.ndim or (options and not indices_are_positions(options)):
+        return _general_select(x, *parse_call(x, k, dim, largest, sorted, options), wanted)
     arguments = x, k, dim, largest, sorted, options
     if not values:
         return _native.select(TORCH, arguments, wanted)
+    # The backward pass needs the indices even if the caller does not. The flags are in the order of `wanted`.
     results = _native.select(TORCH, arguments, (True, True, False, item_counts, False, better_counts, tie_counts))
-    places = results[1].to(torch.int64, copy=True) if "index_dtype" in options else results[1].clone()
+    saved_indices = results[1].to(torch.int64, copy=True) if "index_dtype" in options else results[1].clone()
     dim = index(dim)
-    results[0] = with_gradient(x, (dim, places, results[0], may_be_padded(options, index(k) <= x.shape[dim])))
+    results[0] = with_gradient(x, (dim, saved_indices, results[0], may_be_padded(options, index(k) <= x.shape[dim])))
     if not indices:
         results[1] = None
     return results
@@ -64,12 +66,12 @@ def sparsify(x: Tensor, arguments: dict[str, Any]) -> Any:
 
 
 def topk_packed(x: Tensor, arguments: dict[str, Any]) -> Any:
-    def plain(x: Tensor, k: int, offsets: Tensor, **options: Any) -> Any:
+    def run_direct(x: Tensor, k: int, offsets: Tensor, **options: Any) -> Any:
         return run_topk_packed(TORCH, x, {"k": k, "offsets": offsets, **options})
 
     are_global = flag("global_indices", arguments["global_indices"])
     offsets = to_operand("offsets", arguments["offsets"], x)
-    return packed_with_gradient(plain, x, **arguments | {"offsets": offsets, "global_indices": are_global})
+    return packed_with_gradient(run_direct, x, **arguments | {"offsets": offsets, "global_indices": are_global})
 
 
 def sample(logits: Tensor, arguments: dict[str, Any]) -> Any:
@@ -87,7 +89,7 @@ def filter_logits(logits: Tensor, arguments: dict[str, Any]) -> Tensor:
 
 
 def log_softmax_topk(logits: Tensor, arguments: dict[str, Any]) -> Any:
-    # Autograd keeps these two, so lists become tensors first.
+    # Autograd saves the mask and the temperature, so lists are converted to tensors first.
     mask = to_operand("mask", arguments["mask"], logits)
     temperature = parameter("temperature", arguments["temperature"])
     if is_array(temperature):
@@ -97,7 +99,7 @@ def log_softmax_topk(logits: Tensor, arguments: dict[str, Any]) -> Any:
 
 
 def route(logits: Tensor, arguments: dict[str, Any]) -> tuple[Tensor, Tensor]:
-    # Autograd keeps the rule, so it holds none of the caller's arrays.
+    # `rule` has the options that define the weights. Autograd keeps it, so it must not refer to the caller's arrays.
     rule = {"activation": arguments["activation"], "select_by_logits": arguments["select_by_logits"]}
     for name in ("weight_sum", "weight_factor"):
         if arguments[name] is not None:

@@ -1,4 +1,4 @@
-"""What the package asks about torch and its traces without importing it."""
+"""Inspects tensors, symbolic values and torch's tracing state, without importing torch."""
 
 import sys
 from collections.abc import Callable
@@ -10,12 +10,15 @@ from . import private
 
 _Function = TypeVar("_Function", bound=Callable[..., Any])
 _COMPTIME_MODULE, _COMPTIME = private.AT_COMPILE_TIME.module, private.AT_COMPILE_TIME.name
-# A lookup in every call would show in its time.
-_private = cache(private.Private.get)
+# Cached, because a lookup in every call would add measurable overhead.
+_get_private = cache(private.Private.get)
 
 
 def assume_constant_result(function: _Function) -> _Function:
-    """`torch.compiler.assume_constant_result`, without an import of torch. The function stays out of the graph."""
+    """Acts like `torch.compiler.assume_constant_result`, but imports neither torch nor Dynamo.
+
+    Dynamo calls the decorated function at compile time, and treats its result as a constant.
+    """
     vars(function)[private.CONSTANT_MARK.name] = True
     return function
 
@@ -26,12 +29,12 @@ def is_tensor(value: Any) -> bool:
 
 
 def is_plain_tensor_on_cpu(value: Any) -> bool:
-    """Whether the host can read it: it is no tensor of a trace or a transform."""
-    return type(value) is sys.modules["torch"].Tensor and value.is_cpu and not _private(private.IS_WRAPPED)(value)
+    """Returns whether the tensor `value` is on the CPU, and is neither a subclass nor a transform's wrapper."""
+    return type(value) is sys.modules["torch"].Tensor and value.is_cpu and not _get_private(private.IS_WRAPPED)(value)
 
 
 def is_symbol(value: Any) -> bool:
-    """Whether it is an integer whose value a trace of torch leaves open."""
+    """Returns whether `value` is a `SymInt`. Under Dynamo, use `may_be_symbolic` instead."""
     torch = sys.modules.get("torch")
     return torch is not None and isinstance(value, torch.SymInt)
 
@@ -46,59 +49,63 @@ def as_tensor(value: Any) -> Any:
 
 
 def current_gpu() -> Any:
-    """None if torch has not begun to use any."""
+    """Returns the index of torch's current GPU, or None if torch has not initialised CUDA."""
     torch = sys.modules.get("torch")
     return torch.cuda.current_device() if torch and torch.cuda.is_initialized() else None
 
 
 def is_compiling() -> bool:
-    """Whether `torch.compile` traces this call."""
+    """Returns whether Dynamo is tracing this call."""
     compiler = getattr(sys.modules.get("torch"), "compiler", None)
-    # Calls with other arrays ask, too, and must work beside a torch that is too old.
+    # NumPy and CuPy calls get here too, and must work even if an unsupported old torch has been imported.
     return bool(compiler and hasattr(compiler, "is_dynamo_compiling") and compiler.is_dynamo_compiling())
 
 
 def is_traced_numpy_number(value: Any) -> bool:
-    """The compiler shows a number of NumPy as an array without dimensions, and allows little but `torch.as_tensor`."""
+    """Returns whether `value` is a NumPy scalar that Dynamo is tracing.
+
+    Dynamo presents such a scalar as a 0-d array, and supports little on it other than `torch.as_tensor`.
+    """
     if not is_compiling() or "numpy" not in sys.modules:
         return False
     if not isinstance(value, sys.modules["numpy"].ndarray) or value.ndim != 0:
         return False
     if _COMPTIME_MODULE in sys.modules:
-        getattr(sys.modules[_COMPTIME_MODULE], _COMPTIME)(_reject_unreadable_number)
+        getattr(sys.modules[_COMPTIME_MODULE], _COMPTIME)(_reject_uint64_input)
     return True
 
 
-def _reject_unreadable_number(compiler: Any) -> None:
-    """Runs within the compiler, and looks at the `value` of its caller.
+def _reject_uint64_input(context: Any) -> None:
+    """Raises a clear error if `value` in `is_traced_numpy_number` is a `numpy.uint64` input of compiled code.
 
-    Before NumPy 2.6 `torch.as_tensor` fails for a `uint64`, and with it the guard of compiled code that is given one,
-    by an error that names no cause. One that the code makes itself works, and only the compiler can tell them apart.
+    Before NumPy 2.6, `torch.as_tensor` fails for a `uint64`, so Dynamo's guard on such an input fails with an obscure
+    error. A `uint64` that the compiled code creates itself works. Only Dynamo can tell the two cases apart, so this
+    function runs at compile time.
     """
     numpy = sys.modules["numpy"]
     if not is_before(numpy, (2, 6)):
         return
-    number = compiler.get_local("value")
-    if number.as_proxy().node.op == "placeholder" and number.as_fake().dtype == sys.modules["torch"].uint64:
+    variable = context.get_local("value")
+    if variable.as_proxy().node.op == "placeholder" and variable.as_fake().dtype == sys.modules["torch"].uint64:
         raise RuntimeError(
             f"a numpy.uint64 that is given to compiled code needs numpy 2.6 or newer: this is {numpy.__version__}. "
             "Pass its int(), or a tensor"
         )
 
 
-def may_be_symbolic(number: Any) -> bool:
-    """Whether a trace may leave its value open. `is_symbol` cannot tell in Dynamo, which shows a symbol as an int."""
+def may_be_symbolic(value: Any) -> bool:
+    """Returns whether `value` may be symbolic. Unlike `is_symbol`, it works in Dynamo, where symbols look like ints."""
     if not is_compiling():
-        return is_symbol(number)
+        return is_symbol(value)
     shapes = sys.modules["torch.fx.experimental.symbolic_shapes"]
-    # Older versions of torch cannot tell.
-    return not (hasattr(shapes, "has_static_value") and shapes.has_static_value(number))
+    # Older versions of torch lack `has_static_value`, so any value may be symbolic there.
+    return not (hasattr(shapes, "has_static_value") and shapes.has_static_value(value))
 
 
 def guard_or_false(condition: Any) -> bool:
-    """Evaluates a comparison of integers, or returns False if a trace cannot because one of them depends on data."""
+    """Evaluates a comparison that may be symbolic. Returns False if it depends on data that a trace does not have."""
     shapes: Any = sys.modules.get("torch.fx.experimental.symbolic_shapes")
-    # Older versions of torch lack it, and cannot compile a comparison that depends on data.
+    # Older versions of torch lack `guard_or_false`, and cannot compile a data-dependent comparison at all.
     if shapes is not None and hasattr(shapes, "guard_or_false"):
         return bool(shapes.guard_or_false(condition))
-    return True if condition else False  # noqa: SIM210  Their compiler has no `bool` of a symbol.
+    return True if condition else False  # noqa: SIM210  Older Dynamo cannot trace `bool` of a symbol.

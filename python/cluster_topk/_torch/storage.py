@@ -1,4 +1,7 @@
-"""Whether torch's own functions would read a tensor beyond its storage. `src/storage.rs` guards the native module."""
+"""Detects tensors whose storage has been freed or shrunk, which torch's own operators would read out of bounds.
+
+`src/storage.rs` makes the same check for the tensors that the native module reads.
+"""
 
 from collections.abc import Iterable
 
@@ -14,15 +17,18 @@ _unobserved = private.UNOBSERVED.get()
 
 
 def any_lacks_memory(tensors: Iterable[Tensor]) -> bool:
-    """`merge` asks for all its parts at once, and each step for a part shows in its time."""
-    # Tensors of a trace, of a transform and of a class with its own operators need no memory.
+    """Returns whether any of `tensors` extends past the end of its storage.
+
+    This takes several tensors so that `merge` can check all its parts with little overhead per part.
+    """
+    # Traced tensors, transform wrappers and subclasses with `__torch_dispatch__` need no memory of their own.
     if torch.compiler.is_compiling() or is_tracing():
         return False
-    # A subclass may refuse these functions, or record them.
+    # Disable `__torch_function__`, through which a subclass could reject or record these queries.
     with _unobserved():
         for x in tensors:
-            has_own_operators = type(x) is not Tensor and type(x).__torch_dispatch__ is not Tensor.__torch_dispatch__
-            if has_own_operators or is_wrapped(x) or not _has_storage(x) or x.is_nested:
+            has_own_dispatch = type(x) is not Tensor and type(x).__torch_dispatch__ is not Tensor.__torch_dispatch__
+            if has_own_dispatch or is_wrapped(x) or not _has_storage(x) or x.is_nested:
                 continue
             span = x.numel() if x.is_contiguous() else _span(x)
             if span and x.untyped_storage().nbytes() < (x.storage_offset() + span) * x.element_size() and not x.is_meta:
@@ -31,7 +37,10 @@ def any_lacks_memory(tensors: Iterable[Tensor]) -> bool:
 
 
 def _span(x: Tensor) -> int:
-    """How many elements lie from the first of a tensor to its last. One without elements counts as contiguous."""
+    """Returns the number of storage elements from the first element of `x` to its last, inclusive.
+
+    `x` must not be empty. Empty tensors count as contiguous, so the caller never passes one.
+    """
     span = 1
     for size, stride in zip(x.shape, x.stride(), strict=True):
         span += (size - 1) * stride

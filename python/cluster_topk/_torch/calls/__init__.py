@@ -1,1 +1,1 @@
-"""A call in torch's terms, as every dispatch path but the direct one needs it."""
+"""Handles the arguments and results of calls with tensors, for the gradient, operator and sharded paths."""

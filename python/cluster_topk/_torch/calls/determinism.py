@@ -1,10 +1,10 @@
-"""The contract of a call that records a derivative.
+"""Makes a selection deterministic when autograd records it.
 
-`torch.utils.checkpoint` runs such a call twice, and applies the gradient of the first results to the places of the
-second. So both must have the same items in the same order. The CPU engine gives that under any contract.
+`torch.utils.checkpoint` runs such a call twice, and scatters the gradient of the first run's results to the indices of
+the second run. Both runs must therefore return the same items in the same order. The CPU engine always does.
 
-The native module applies the same rule, in `Framework::repeating`: to the calls for which `must_repeat` of
-`framework.py` holds.
+The native module applies the same rule in `Framework::reproducible_contract`, to the calls for which `must_repeat` in
+`framework.py` returns True.
 """
 
 from collections.abc import Mapping
@@ -14,23 +14,26 @@ from torch import Tensor
 
 from ..probes import guard_or_false
 
-# Up to this `k` the kernel that selects also makes the indices ascend.
-_MAX_ASCENDING_K = 4096
+# Up to this `k`, the selection kernel can itself return the indices in ascending order.
+_MAX_K_FOR_INDEX_ORDER = 4096
 
 
 def deterministic_order(x: Tensor, order: str) -> str:
-    """An order that keeps the promises of the one asked for, and that a second call repeats."""
+    """Returns an output order that is reproducible, and that also satisfies the requested `order`."""
     return "stable_sorted" if x.is_cuda and order in ("unsorted", "sorted") else order
 
 
-def _ascends_cheaply(x: Tensor, k: Any, options: Mapping[str, Any]) -> bool:
-    """Whether the kernels for rows with lengths serve the call. These take longer to sort by value."""
+def _is_index_order_cheaper(x: Tensor, k: Any, options: Mapping[str, Any]) -> bool:
+    """Returns whether the call uses the kernels for variable-length rows, which sort faster by index than by value."""
     has_lengths = any(options.get(name) is not None for name in ("lengths", "ends", "offsets"))
-    return has_lengths and x.element_size() in (2, 4) and guard_or_false(k <= _MAX_ASCENDING_K)
+    return has_lengths and x.element_size() in (2, 4) and guard_or_false(k <= _MAX_K_FOR_INDEX_ORDER)
 
 
 def deterministic_options(x: Tensor, k: Any, sorted: bool, options: Mapping[str, Any]) -> tuple[bool, dict[str, Any]]:
-    """`sorted` and the options of a selection that repeats. Wrong ones stay, for the native module to refuse."""
+    """Returns `sorted` and `options`, adjusted so that the selection is reproducible.
+
+    Invalid combinations are left as they are, so that the native module still rejects them.
+    """
     options = dict(options)
     if not x.is_cuda:
         return sorted, options
@@ -38,7 +41,7 @@ def deterministic_options(x: Tensor, k: Any, sorted: bool, options: Mapping[str,
         options["determinism"] = "run_to_run"
     order = options.get("order")
     is_unsorted = not sorted if order is None else order == "unsorted"
-    if is_unsorted and _ascends_cheaply(x, k, options):
+    if is_unsorted and _is_index_order_cheaper(x, k, options):
         return True, {**options, "order": "sorted_by_index"}
     if order is None:
         return True, options

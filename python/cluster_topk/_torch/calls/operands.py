@@ -1,4 +1,7 @@
-"""The arrays of a call as tensors. Those of a trace have no memory, so the native module cannot check their shapes."""
+"""Converts arguments to tensors, checks them, and builds results for the operators.
+
+Traced tensors have no memory and never reach the native module, so some of its checks are repeated here.
+"""
 
 from collections.abc import Sequence
 from typing import Any
@@ -13,7 +16,7 @@ from ..framework import TORCH
 from ..probes import assume_constant_result, is_traced_numpy_number
 
 _check_value = private.CHECK_VALUE.get()
-# What a refusal of `k` adds, in the words of the native module.
+# Suffixes of the error message for a `k` that is too large. They match the native module's messages.
 ROW_LIMIT = ", the length of a row"
 TOPK_LIMIT = f"{ROW_LIMIT}. select takes a larger k, and pads its results"
 
@@ -24,7 +27,10 @@ def _specializes_floats() -> bool:
 
 
 def is_dynamic(value: Any) -> bool:
-    """Whether `torch.compile` has a symbol for this float. Given to an operator, each value would be compiled anew."""
+    """Returns whether `value` is a float that `torch.compile` may treat as symbolic.
+
+    Passing such a float to an operator as a scalar would cause a recompilation for each new value.
+    """
     if type(value) is not float or not torch.compiler.is_dynamo_compiling() or _specializes_floats():
         return False
     from torch.fx.experimental import symbolic_shapes
@@ -34,18 +40,21 @@ def is_dynamic(value: Any) -> bool:
 
 
 def float_tensor(name: str, value: Any, like: Tensor, dtype: torch.dtype = torch.float32) -> Tensor:
-    """A tensor of numbers that may vary. Only arithmetic keeps their symbols."""
+    """Converts a scalar or nested lists to a tensor on the device of `like`, without specialising symbolic floats.
+
+    Only arithmetic keeps a float symbolic, so each scalar is multiplied by a tensor of ones.
+    """
     if isinstance(value, (list, tuple)):
-        return torch.stack([float_tensor(name, each, like, dtype) for each in value])
+        return torch.stack([float_tensor(name, item, like, dtype) for item in value])
     if is_traced_numpy_number(value) and not has_bools(value):
         return torch.as_tensor(value).to(like.device, dtype)
     return like.new_ones((), dtype=dtype) * number(name, value)
 
 
-def _stacked(name: str, value: Any, like: Tensor, dtype: str) -> Tensor:
-    """A tensor of a list of integers or bools, some of which are NumPy's, in compiled code."""
+def _stack_traced_scalars(name: str, value: Any, like: Tensor, dtype: str) -> Tensor:
+    """Converts nested lists of integers or bools to a tensor, when Dynamo traces some of them as NumPy scalars."""
     if isinstance(value, (list, tuple)):
-        return torch.stack([_stacked(name, each, like, dtype) for each in value])
+        return torch.stack([_stack_traced_scalars(name, item, like, dtype) for item in value])
     if not is_traced_numpy_number(value):
         return TORCH.listed(like, name, [value], dtype)[0]
     leaf = torch.as_tensor(value)
@@ -55,7 +64,11 @@ def _stacked(name: str, value: Any, like: Tensor, dtype: str) -> Tensor:
 
 
 def to_operand(name: str, value: Any, like: Tensor, dtype: str = "int64", *, is_required: bool = False) -> Any:
-    """A tensor for a tensor or a list, and None for None."""
+    """Returns the argument `name` as a tensor, or None if it is optional and omitted.
+
+    A list becomes a tensor of `dtype` on the device of `like`, except that a `mask` has its own dtype. A tensor is
+    checked and returned unchanged.
+    """
     if isinstance(value, (list, tuple)):
         dtype = "bool" if name == "mask" else dtype
         leaves = flatten_list(value)
@@ -63,13 +76,13 @@ def to_operand(name: str, value: Any, like: Tensor, dtype: str = "int64", *, is_
         if dtype == "float32" and (has_numpy_numbers or any(is_dynamic(leaf) for leaf in leaves)):
             return float_tensor(name, value, like)
         if has_numpy_numbers:
-            return _stacked(name, value, like, dtype)
+            return _stack_traced_scalars(name, value, like, dtype)
         return TORCH.listed(like, name, value, dtype)
     if value is None and not is_required:
         return None
     expect_tensor(name, value)
     TORCH.expect_readable(name, value)
-    # The operator would get its kernel for meta tensors, which computes nothing.
+    # With a meta tensor among its arguments, an operator would run its meta kernel and compute nothing.
     if value.is_meta and not like.is_meta:
         raise ValueError(f"{name} is on meta: it must be on {like.device}")
     return value
@@ -85,7 +98,7 @@ def is_array(value: Any) -> bool:
 
 
 def wrap_dim(x: Tensor, dim: int, batched: int = 0) -> int:
-    """`dim` as a number that is not negative. The first `batched` dimensions of `x` do not count."""
+    """Checks `dim` and returns it as a non-negative index, ignoring the first `batched` dimensions of `x`."""
     dims = max(x.dim() - batched, 1)
     if not -dims <= dim < dims:
         raise IndexError(f"dim is {dim}: it must be from {-dims} to {dims - 1}")
@@ -93,17 +106,18 @@ def wrap_dim(x: Tensor, dim: int, batched: int = 0) -> int:
 
 
 def length_along(x: Tensor, dim: int) -> Any:
-    """The length of the rows along `dim`. A tensor without dimensions is one row of one element."""
+    """Returns the length of the rows along `dim`. A 0-d tensor counts as one row with one element."""
     dim = wrap_dim(x, dim)
     return x.shape[dim] if x.dim() else 1
 
 
-def expect_k(k: int, most: int, if_above: str = "") -> None:
-    # `_check_value` imports SymPy.
-    if type(k) is type(most) is int and 0 <= k <= most:
+def expect_k(k: int, max_k: int, message_suffix: str = "") -> None:
+    """Checks that `0 <= k <= max_k`, where both may be symbolic. `message_suffix` explains the upper limit."""
+    # Valid plain integers return early, because `_check_value` imports SymPy.
+    if type(k) is type(max_k) is int and 0 <= k <= max_k:
         return
     _check_value(k >= 0, lambda: f"k is {k}: it must not be negative")
-    _check_value(k <= most, lambda: f"k is {k}: it must be at most {most}{if_above}")
+    _check_value(k <= max_k, lambda: f"k is {k}: it must be at most {max_k}{message_suffix}")
 
 
 def expect_rows(logits: Tensor) -> None:
@@ -112,37 +126,37 @@ def expect_rows(logits: Tensor) -> None:
 
 
 def fake_items(logits: Tensor, k: Any) -> tuple[Tensor, Tensor]:
-    """Empty tensors for `k` tokens or experts of each row, and for their weights."""
+    """Returns uninitialised results for a fake kernel: `k` int32 ids and `k` float32 values for each row."""
     shape = (*logits.shape[:-1], k)
     return logits.new_empty(shape, dtype=torch.int32), logits.new_empty(shape, dtype=torch.float32)
 
 
 def with_placeholders(x: Tensor, results: Sequence[Tensor], wanted: Sequence[bool]) -> tuple[Tensor, ...]:
-    """The wanted results, with an empty tensor in the place of each other one."""
+    """Returns one tensor per flag in `wanted`: the next of `results` if the flag is set, or else an empty tensor."""
     remaining = iter(results)
     return tuple(next(remaining) if is_wanted else x.new_empty(0) for is_wanted in wanted)
 
 
 def copy_out(results: list[Any], out: dict[str, Any]) -> list[Any]:
-    """Copies results to the tensors that were given for them."""
-    # `copy_` would convert, broadcast and move.
-    for (name, to), result in zip(out.items(), results, strict=True):
-        if not isinstance(to, Tensor):
+    """Copies each result into the corresponding value of `out` if that is a tensor, and returns the final results."""
+    # Check the outputs first, because `copy_` would silently convert, broadcast or copy between devices.
+    for (name, target), result in zip(out.items(), results, strict=True):
+        if not isinstance(target, Tensor):
             continue
-        TORCH.expect_readable(name, to)
-        if to.dtype != result.dtype:
-            raise TypeError(f"{name} has the dtype {to.dtype}: it must be {TORCH.dtype_name(result.dtype)}")
-        if to.device != result.device:
-            raise ValueError(f"{name} is on {to.device}: it must be on {result.device}")
-        if to.shape != result.shape:
-            raise ValueError(f"{name} has the shape {list(to.shape)}: it must be {list(result.shape)}")
-        if to.numel() and any(to.stride(dim) == 0 and to.size(dim) > 1 for dim in range(to.dim())):
+        TORCH.expect_readable(name, target)
+        if target.dtype != result.dtype:
+            raise TypeError(f"{name} has the dtype {target.dtype}: it must be {TORCH.dtype_name(result.dtype)}")
+        if target.device != result.device:
+            raise ValueError(f"{name} is on {target.device}: it must be on {result.device}")
+        if target.shape != result.shape:
+            raise ValueError(f"{name} has the shape {list(target.shape)}: it must be {list(result.shape)}")
+        if target.numel() and any(target.stride(dim) == 0 and target.size(dim) > 1 for dim in range(target.dim())):
             raise ValueError(f"{name} is read-only or broadcast")
-    # Only now, so that a refused call has written nothing.
+    # Copy only after all checks, so that a rejected call writes nothing.
     pairs = zip(out.values(), results, strict=True)
-    return [to.copy_(result) if isinstance(to, Tensor) else result for to, result in pairs]
+    return [target.copy_(result) if isinstance(target, Tensor) else result for target, result in pairs]
 
 
 def expect_pair(out: Any, results: str) -> None:
-    if not (isinstance(out, tuple) and len(out) == 2 and all(isinstance(to, Tensor) for to in out)):
+    if not (isinstance(out, tuple) and len(out) == 2 and all(isinstance(target, Tensor) for target in out)):
         raise TypeError(f"out must be a tuple of two arrays: {results}")

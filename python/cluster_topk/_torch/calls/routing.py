@@ -1,4 +1,4 @@
-"""What happens to the results of `route` afterwards: a scale that is a tensor, and the copy to `out`."""
+"""Post-processes the results of `route`: applies a scale that is a tensor, and copies the results to `out`."""
 
 import math
 from collections.abc import Callable
@@ -13,22 +13,24 @@ from ..framework import TORCH
 from .operands import copy_out, expect_pair
 
 
-def route_then_scale(routed: Callable[[float], Any], name: str, scale: Tensor, activation: str) -> Any:
-    """Experts and weights for a float32 `scale`. `routed` makes the call with a number as the argument of that `name`.
+def route_then_scale(route_with: Callable[[float], Any], name: str, scale: Tensor, activation: str) -> Any:
+    """Returns the experts and weights for a call whose argument `name` is the float32 tensor `scale`.
 
-    The scale is the last factor of a weight, so this gives the bits of a call with its number.
+    `name` is `weight_sum` or `weight_factor`, and `route_with` runs the call with a Python float in its place.
+    The engines multiply by the scale last, so the weights are bitwise equal to those of a call with `scale.item()`.
     """
-    experts, weights = routed(1.0)
+    experts, weights = route_with(1.0)
     is_scaled = experts >= 0
     if name == "weight_sum" and activation == "identity":
-        # Scores of the sum 0 are not scaled, not even to 0. So a call with the scale 0 shows which tokens have them.
-        _, zeroed_weights = routed(0.0)
+        # The engines do not scale a token whose scores sum to 0. A call with the scale 0 reveals those tokens, because
+        # only their weights can remain nonzero.
+        _, zeroed_weights = route_with(0.0)
         is_scaled = is_scaled & (zeroed_weights == 0).all(-1, keepdim=True)
     return experts, (weights * scale).where(is_scaled, weights)
 
 
 def write_routing(out: Any, experts: Tensor, weights: Tensor) -> Any:
-    """The results, in `out` if there is one."""
+    """Returns `experts` and `weights`, after copying them to `out` unless it is None."""
     if out is None:
         return experts, weights
     expect_pair(out, "experts and weights")
@@ -40,18 +42,21 @@ def write_routing(out: Any, experts: Tensor, weights: Tensor) -> Any:
 
 
 def route_with_tensor_as_scale(run: Callable[..., Any], logits: Tensor, arguments: dict[str, Any]) -> Any:
-    """`run` routes with numbers. To read the number of a tensor would lose its derivatives, and wait for a GPU."""
+    """Routes with a tensor as `weight_sum` or `weight_factor`, by way of `run`, which takes only scalars.
+
+    Calling `item()` on the tensor instead would lose its derivatives, and synchronise with the GPU.
+    """
     name = "weight_sum" if isinstance(arguments["weight_sum"], Tensor) else "weight_factor"
     scale = _checked_scale(name, arguments[name], logits)
 
-    def routed(number: float) -> Any:
-        return run(logits, {**arguments, name: number, "out": None})
+    def route_with(value: float) -> Any:
+        return run(logits, {**arguments, name: value, "out": None})
 
-    return write_routing(arguments["out"], *route_then_scale(routed, name, scale, str(arguments["activation"])))
+    return write_routing(arguments["out"], *route_then_scale(route_with, name, scale, str(arguments["activation"])))
 
 
 def _checked_scale(name: str, scale: Tensor, logits: Any) -> Tensor:
-    """As float32 without dimensions, beside the logits."""
+    """Checks `scale`, and returns it as a 0-d float32 tensor that can be multiplied with the weights for `logits`."""
     if not (is_distributed(logits) and is_distributed(scale)):
         TORCH.expect_readable(name, scale)
     if scale.dtype == torch.bool or scale.is_complex():
@@ -61,9 +66,9 @@ def _checked_scale(name: str, scale: Tensor, logits: Any) -> Tensor:
     if scale.is_meta and not logits.is_meta:
         raise ValueError(f"{name} is on meta: it must be on {logits.device}")
     scale = scale.reshape(()).float()
-    # torch takes one number on the CPU beside a tensor on any device.
+    # torch can combine a 0-d CPU tensor with a tensor on any device.
     scale = scale if scale.is_cpu else scale.to(logits.device)
     if is_distributed(logits) and not is_distributed(scale):
-        # As a replicated tensor it gets the sum of all ranks' gradients.
+        # As a replicated `DTensor`, the scale receives the sum of all ranks' gradients.
         return type(logits).from_local(scale, logits.device_mesh)
     return scale

@@ -9,19 +9,19 @@ from torch import Tensor
 from ..probes import guard_or_false
 from .operands import float_tensor, is_array, to_operand
 
-# The number with which an option has no effect.
+# The value at which each option has no effect.
 _NEUTRAL = {"temperature": 1, "min_p": 0, "top_p": 1}
 
 
 def temperatures(value: Any, like: Tensor) -> Tensor:
-    """A temperature in any form as a tensor of float32, with the value that the engines read."""
+    """Converts a scalar, list or tensor of temperatures to a float32 tensor, which is the precision of the engines."""
     if not is_array(value):
         return float_tensor("temperature", value, like)
     return to_operand("temperature", value, like, "float32").to(like.device, torch.float32)
 
 
 def options_in_use(call: Mapping[str, Any], vocabulary: int) -> list[str]:
-    """The arguments of a parsed call that may have an effect. A string comes with its value, as `name=value`."""
+    """Returns the names of the arguments in `call` that may have an effect. A string is listed as `name=value`."""
     return [
         f"{name}={call[name]}" if isinstance(call[name], str) else name
         for name in call
@@ -30,6 +30,7 @@ def options_in_use(call: Mapping[str, Any], vocabulary: int) -> list[str]:
 
 
 def _is_off(call: Mapping[str, Any], name: str, vocabulary: int) -> bool:
+    """Returns whether the argument `name` is known to have no effect on rows of `vocabulary` tokens."""
     value = call[name]
     if value is None:
         return True

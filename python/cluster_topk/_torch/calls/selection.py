@@ -1,4 +1,4 @@
-"""A selection in the form of the operators `topk` and `select`: its arguments, its results and its native call."""
+"""Defines the arguments and results of the operators `topk` and `select`, and passes them to the native module."""
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple
@@ -24,11 +24,11 @@ from .operands import (
     wrap_dim,
 )
 
-# The options that are tensors. They follow the first five parameters of an operator, in this order.
+# The tensor options, in the order in which they follow `x, k, dim, largest, sorted` in an operator's schema.
 TOPK_ARRAYS = ("lengths", "ks", "mask", "page_table")
 SELECT_ARRAYS = (*TOPK_ARRAYS, "starts", "index_offsets", "mask_rows", "page_rows", "offsets", "begins", "ends")
 
-# The other options, which are keywords, with their types in a schema.
+# The keyword-only options, with their schema types.
 TOPK_KEYWORDS = {
     "page_size": "SymInt",
     "fill_value": "Scalar",
@@ -46,20 +46,21 @@ OLDER_SELECT_KEYWORDS = {
     "always_last": "SymInt",
     "skip_negative_infinity": "bool",
 }
-# Exported programs need newer parameters to follow all older ones, so these stand behind the flags of the results.
+# These follow the result flags, because exported programs need new parameters to come after all existing ones.
 NEWER_SELECT_KEYWORDS = {"next_n": "SymInt", "by_magnitude": "bool"}
 _SELECT_KEYWORDS = OLDER_SELECT_KEYWORDS | NEWER_SELECT_KEYWORDS
-# The last keyword is `index_offsets` as a number. Only if the native module gets that can it check the indices.
+# The schema's last keyword, which carries a scalar `index_offsets`. It is not converted to a tensor, because the native
+# module can check the range of the indices only for a scalar offset.
 OFFSET = "index_offset"
 
-# The results of `select`. Its operator has a flag for each, and returns an empty tensor for one that is not wanted.
+# The results of `select`. The operator has a flag for each, and returns an empty tensor if the flag is False.
 RESULTS = ("values", "indices", "raw_indices", "item_counts", "kth_values", "better_counts", "tie_counts")
 DEFAULT_RESULTS = ("values", "indices")
 WANTED_BY_TOPK = tuple(name in DEFAULT_RESULTS for name in RESULTS)
 
 
 class Call(NamedTuple):
-    """The arguments of either operator, however torch has passed them."""
+    """The arguments of the operator `topk` or `select`, whether torch passed them by position or by keyword."""
 
     x: Tensor
     k: int
@@ -70,8 +71,8 @@ class Call(NamedTuple):
     options: dict[str, Any]
     # A flag for each of `RESULTS`.
     wanted: tuple[bool, ...]
-    # Whether `select` stands in for `topk`, and so refuses a `k` above the length. A check before the operator would be
-    # missing from a trace, or fail there for a length that depends on data.
+    # Whether `select` runs on behalf of `topk`, and must reject a `k` above the row length. The operator makes this
+    # check itself: an earlier check would be missing from a trace, or fail there for a data-dependent length.
     as_topk: bool
 
 
@@ -90,11 +91,12 @@ def wanted_results(keywords: Mapping[str, Any]) -> tuple[bool, ...]:
 
 
 def copy_as_results(x: Tensor) -> tuple[Tensor, Tensor]:
-    """What the operator `topk` returns with `only_copies`."""
+    """Returns the results of the operator `topk` with `only_copies`. `operators/checkpoints.py` explains its use."""
     return x.clone(memory_format=torch.contiguous_format), x.new_empty(0, dtype=torch.int64)
 
 
-# Compiled code runs these two in every call, so they do without `bind_arguments`. The native module ignores a None.
+# Compiled code runs `run_topk` or `run_wanted` in every call, so they skip `bind_arguments` to save time. The native
+# module ignores options that are None.
 def run_topk(
     x: Tensor,
     k: int,
@@ -131,7 +133,7 @@ def run_wanted(
     index_offset: int | None = None,
     **options: Any,
 ) -> list[Tensor]:
-    """Those results of `select` that are wanted."""
+    """Runs the native `select`, and returns only the requested results, in the order of `RESULTS`."""
     if arrays:
         options.update(zip(SELECT_ARRAYS, arrays, strict=False))
     if index_offset is not None:
@@ -145,29 +147,30 @@ def run_wanted(
 
 
 def run_select(x: Tensor, *arguments: Any, **keywords: Any) -> Any:
+    """Implements the operator `select`, which returns an empty tensor for each result that is not requested."""
     return with_placeholders(x, run_wanted(x, *arguments, **keywords), wanted_results(keywords))
 
 
 def ragged_begins(options: Mapping[str, Any]) -> Any:
-    """Where ragged rows begin, or None if the rows are not ragged."""
+    """Returns the position at which each ragged row begins, or None if the rows are not ragged."""
     return options["offsets"][:-1] if "offsets" in options else options.get("begins")
 
 
 def items_dim(dim: int, options: dict[str, Any]) -> int:
-    """The dimension of the results along which the items of a row lie."""
+    """Returns the dimension of the results that holds each row's items. Ragged rows have results `(rows, k)`."""
     return dim if ragged_begins(options) is None else 1
 
 
-def is_item(dim: int, found: dict[str, Tensor], options: dict[str, Any]) -> Tensor:
-    """Which of the values that were found are items, and not padding."""
-    values = found["values"]
+def is_item(dim: int, results: dict[str, Tensor], options: dict[str, Any]) -> Tensor:
+    """Returns a mask that is True where `results["values"]` holds a selected item, and False for padding."""
+    values = results["values"]
     if not values.dim():
-        return found["item_counts"] > 0
-    along = items_dim(dim, options)
+        return results["item_counts"] > 0
+    item_dim = items_dim(dim, options)
     shape = [1] * values.dim()
-    shape[along] = values.shape[along]
-    ranks = torch.arange(shape[along], device=values.device).view(shape)
-    return ranks < found["item_counts"].unsqueeze(along)
+    shape[item_dim] = values.shape[item_dim]
+    slots = torch.arange(shape[item_dim], device=values.device).view(shape)
+    return slots < results["item_counts"].unsqueeze(item_dim)
 
 
 def output_index_dtype(name: str, out: Tensor) -> torch.dtype:
@@ -176,7 +179,7 @@ def output_index_dtype(name: str, out: Tensor) -> torch.dtype:
     return out.dtype
 
 
-def _option(name: str, value: Any, x: Tensor) -> Any:
+def _parse_option(name: str, value: Any, x: Tensor) -> Any:
     """Converts the options that `SELECTION_PARSERS` does not cover, and returns all others unchanged."""
     if name in SELECT_ARRAYS and (name != "index_offsets" or is_array(value)):
         return to_operand(name, value, x)
@@ -191,14 +194,14 @@ def parse_call(
     x: Tensor, k: int, dim: int, largest: bool, sorted: bool, options: Mapping[str, Any]
 ) -> tuple[int, int, bool, bool, dict[str, Any]]:
     """Converts the arguments after `x` to the types that the operators take, and drops the options that are None."""
-    given: dict[str, Any] = {"dim": dim, "k": k, "largest": largest, "sorted": sorted}
+    parsed: dict[str, Any] = {"dim": dim, "k": k, "largest": largest, "sorted": sorted}
     for name, value in options.items():
         if name not in SELECT_ARRAYS and name not in _SELECT_KEYWORDS:
             raise TypeError(f"unexpected keyword argument '{name}'")
         if value is not None:
-            given[name] = _option(name, value, x)
-    given = parse_for_operator(SELECTION_PARSERS, given)
-    return given.pop("k"), wrap_dim(x, given.pop("dim")), given.pop("largest"), given.pop("sorted"), given
+            parsed[name] = _parse_option(name, value, x)
+    parsed = parse_for_operator(SELECTION_PARSERS, parsed)
+    return parsed.pop("k"), wrap_dim(x, parsed.pop("dim")), parsed.pop("largest"), parsed.pop("sorted"), parsed
 
 
 def call_select(
@@ -208,37 +211,38 @@ def call_select(
     dim: int,
     largest: bool,
     sorted: bool,
-    given: dict[str, Any],
+    options: dict[str, Any],
     outputs: Sequence[Any],
     as_topk: bool = False,
 ) -> list[Any]:
-    """Calls `operator`, which is the operator `select` or has its signature, with the results of `parse_call`.
+    """Calls `operator`, which is the operator `select` or has its signature, with arguments from `parse_call`.
 
-    `outputs` has True, False or a tensor for each of `RESULTS`. This function modifies the options in `given`.
+    `outputs` has True, False or a tensor for each of `RESULTS`. This function modifies `options`.
     """
     out = dict(zip(RESULTS, outputs, strict=True))
-    wanted = {name: isinstance(to, Tensor) or flag(name, to) for name, to in out.items()}
+    wanted = {name: isinstance(output, Tensor) or flag(name, output) for name, output in out.items()}
     for name in ("indices", "raw_indices"):
         if isinstance(out[name], Tensor):
-            given.setdefault("index_dtype", output_index_dtype(name, out[name]))
-    if not is_array(given.get("index_offsets", [])):
-        given[OFFSET] = given.pop("index_offsets")
+            options.setdefault("index_dtype", output_index_dtype(name, out[name]))
+    if not is_array(options.get("index_offsets", [])):
+        options[OFFSET] = options.pop("index_offsets")
     if wanted["kth_values"]:
         expect_no_gradient("x", x, "kth_values")
 
-    # A fill value that varies between compiled calls is applied afterwards, where the counts say that it belongs.
+    # A symbolic `fill_value` would cause recompilations as an operator argument. Instead, request the counts, and use
+    # them to fill the padding afterwards.
     varying_fill = None
     flags = wanted
-    if is_dynamic(given.get("fill_value")):
-        varying_fill = given.pop("fill_value")
+    if is_dynamic(options.get("fill_value")):
+        varying_fill = options.pop("fill_value")
         flags = {**wanted, "item_counts": True, "tie_counts": wanted["tie_counts"] or wanted["kth_values"]}
-    results = operator(x, k, dim, largest, sorted, **given, **flags, as_topk=as_topk)
-    found = dict(zip(RESULTS, results, strict=True))
+    tensors = operator(x, k, dim, largest, sorted, **options, **flags, as_topk=as_topk)
+    results = dict(zip(RESULTS, tensors, strict=True))
     if varying_fill is not None:
         fill = float_tensor("fill_value", varying_fill, x, torch.float64).to(x.dtype)
         if wanted["values"]:
-            found["values"] = found["values"].where(is_item(dim, found, given), fill)
+            results["values"] = results["values"].where(is_item(dim, results, options), fill)
         if wanted["kth_values"]:
-            found["kth_values"] = found["kth_values"].where(found["tie_counts"] > 0, fill)
+            results["kth_values"] = results["kth_values"].where(results["tie_counts"] > 0, fill)
 
-    return copy_out([found[name] if wanted[name] else None for name in RESULTS], out)
+    return copy_out([results[name] if wanted[name] else None for name in RESULTS], out)
