@@ -5,8 +5,8 @@
 //! calls the same [`Softmax`] for each row, and the sum does not depend on the order of its terms, so the
 //! results have the same bits as those of [`HostLogitRow::log_softmax`].
 //!
-//! The loops over the lanes are left to the compiler's vectoriser, so their bodies must not call anything that
-//! is not inlined.
+//! The loops over the lanes are left to the compiler's vectoriser, so their bodies must not call anything
+//! that is not inlined.
 
 use super::log_softmax::softmax_for;
 use super::{HostLogitRow, LOGITS_PER_BLOCK};
@@ -14,9 +14,7 @@ use crate::cpu::runtime::simd::{Simd, SimdOp, dispatch};
 use crate::logit::{Logit, convert_logits_to_f32};
 use crate::payload::Index;
 use cluster_topk_abi::logits::is_above_neg_infinity;
-#[cfg(doc)]
-use cluster_topk_abi::sampling::Softmax;
-use cluster_topk_abi::sampling::{SamplingRule, WideSum};
+use cluster_topk_abi::sampling::{SamplingRule, Softmax, WideSum};
 use core::hint::select_unpredictable;
 use core::ops::Range;
 
@@ -28,11 +26,11 @@ const MAX_LEN: usize = 4096;
 /// A row with more tokens fills the vectors on its own.
 const MAX_K: usize = 32;
 const TOKENS_PER_WORD: usize = u32::BITS as usize;
-/// The number of logits of each [tail](body_len) that are summed at a time, because adding to the totals costs as much as a
-/// term.
+/// The number of logits of each [tail](body_len) that are summed at a time. They share the setup of the
+/// softmax, and the addition to the total.
 const LOGITS_PER_STEP: usize = 4;
-/// Marks the high half of a total as that of a row with a NaN. The terms of [`MAX_LEN`] logits never reach this
-/// bit.
+/// Marks the high half of a total as that of a row with a NaN. The terms of [`MAX_LEN`] logits never reach
+/// this bit.
 const NAN_FLAG: u32 = 1 << 31;
 
 /// One value for each row of a batch, indexed by lane.
@@ -65,14 +63,14 @@ impl<I: Index> LogSoftmaxOutputs<'_, I> {
             rows: first..first + count,
             k: self.k,
             tokens: self.tokens.split_off_mut(items).expect("each row has `k` tokens"),
-            log_probabilities: self.log_probabilities.split_off_mut(items).expect("each token has one"),
+            log_probabilities: self.log_probabilities.split_off_mut(items).expect("each row has `k` results"),
             log_sum_exps: self.log_sum_exps.split_off_mut(..count).unwrap_or_default(),
         }
     }
 
-    /// Writes the log-probabilities and the log-sum-exps, and replaces the tokens that have no probability with
-    /// padding. `input` returns the logits and the temperature of a row. All rows must have `length` logits and
-    /// the same stride.
+    /// Writes the log-probabilities and the log-sum-exps, and replaces the tokens that have no probability
+    /// with padding. `input` returns the logits and the temperature of a row. All rows must have `length`
+    /// logits and the same stride.
     pub(crate) fn write<'a, K: Logit>(
         &mut self,
         length: usize,
@@ -106,11 +104,22 @@ impl<I: Index> LogSoftmaxOutputs<'_, I> {
 /// the padding index, which has all bits set.
 #[inline(always)]
 fn read_logit_or_pad<K: Logit, I: Index>(row: HostLogitRow<'_, K>, token: &mut I) -> f32 {
-    let logit = row.logit_or_neg_infinity(token.widen() as usize);
+    // The selection has already applied the mask.
+    let logit = HostLogitRow { mask: None, ..row }.logit_or_neg_infinity(token.widen() as usize);
     if !is_above_neg_infinity(logit) {
         bytemuck::bytes_of_mut(token).fill(u8::MAX);
     }
     logit
+}
+
+/// Returns `logits` as `f32`. If they need converting, they are stored in the equally long `buffer`.
+#[inline(always)]
+fn as_f32<'b, K: Logit>(logits: &'b [K], buffer: &'b mut [f32]) -> &'b [f32] {
+    if size_of::<K>() == size_of::<f32>() {
+        return bytemuck::cast_slice(logits);
+    }
+    convert_logits_to_f32(bytemuck::cast_slice(logits), K::TYPE, buffer);
+    buffer
 }
 
 /// The loop of [`LogSoftmaxOutputs::write`] over batches.
@@ -137,12 +146,13 @@ impl<'a, K: Logit, I: Index, F: Fn(usize) -> (HostLogitRow<'a, K>, f32)> SimdOp
         for first in (0..row_count).step_by(ROWS_PER_BATCH) {
             let count = ROWS_PER_BATCH.min(row_count - first);
             let slots = first * k..(first + count) * k;
-            for (lane, tokens) in (0..count).zip(out.tokens[slots.clone()].chunks_exact_mut(k)) {
-                let row;
-                (row, sums.temperatures[lane]) = input(out.rows.start + first + lane);
-                rows[lane] = row;
-                for (logits, token) in items.iter_mut().zip(tokens) {
-                    logits[lane] = read_logit_or_pad(row, token);
+            for lane in 0..count {
+                (rows[lane], sums.temperatures[lane]) = input(out.rows.start + first + lane);
+            }
+            let tokens = &mut out.tokens[slots.clone()];
+            for (slot, logits) in items.iter_mut().enumerate() {
+                for (lane, (logit, &row)) in logits.iter_mut().zip(&rows[..count]).enumerate() {
+                    *logit = read_logit_or_pad(row, &mut tokens[lane * k + slot]);
                 }
             }
             sums.best_logits = items[0];
@@ -184,11 +194,16 @@ impl SoftmaxSums {
         Self { best_logits: [0.0; _], temperatures: [1.0; _], totals: [[0; _]; 2] }
     }
 
+    #[inline(always)]
+    fn softmax<S: Simd>(&self, lane: usize) -> Softmax<impl Fn(f32, f32, f32) -> f32 + Copy + use<S>> {
+        softmax_for::<S>(self.best_logits[lane], self.temperatures[lane])
+    }
+
     /// Returns whether a row is in the [fast range](SamplingRule::is_in_fast_range).
     #[inline(always)]
     const fn is_in_fast_range(&self, lane: usize) -> bool {
-        // This repeats how `Softmax::new` treats the temperature. The compiler then sees that both test the same
-        // condition, and leaves the divisions for the other rows out of the loop in `add_tails`.
+        // This repeats how `Softmax::new` treats the temperature. The compiler then sees that both test the
+        // same condition, and leaves the divisions for the other rows out of the loop in `add_tails`.
         let temperature = if self.temperatures[lane] > 0.0 { self.temperatures[lane] } else { 0.0 };
         SamplingRule { temperature, ..SamplingRule::plain_softmax(self.best_logits[lane]) }.is_in_fast_range()
     }
@@ -212,7 +227,6 @@ impl SoftmaxSums {
         let WideSum([high, low]) = sum.normalized();
         // `accumulate` reports a NaN in the upper bits of the high half.
         let flag = if high >> 32 != 0 { NAN_FLAG } else { 0 };
-        // `overflowing_add` would keep the loop from being vectorised.
         let low_total = self.totals[1][lane].wrapping_add(low as u32);
         let carry = low_total < low as u32;
         self.totals[0][lane] = (self.totals[0][lane] + high as u32 + carry as u32) | flag;
@@ -232,7 +246,7 @@ impl SoftmaxSums {
             return;
         }
         for (lane, &row) in (0..ROWS_PER_BATCH).zip(rows) {
-            let softmax = softmax_for::<S>(self.best_logits[lane], self.temperatures[lane]);
+            let softmax = self.softmax::<S>(lane);
             self.add(lane, HostLogitRow { length, ..row }.sum_blocks(softmax, buffer));
         }
     }
@@ -245,29 +259,30 @@ impl SoftmaxSums {
         if tail.is_empty() {
             return;
         }
-        let mut mask_words = [u32::MAX; ROWS_PER_BATCH];
-        for (word, row) in mask_words.iter_mut().zip(rows) {
+        // The bits after the end of the row are clear, which hides the stale logits of the last step.
+        let in_row = u32::MAX >> (length.wrapping_neg() % TOKENS_PER_WORD);
+        let mut allowed = [in_row; ROWS_PER_BATCH];
+        for (word, row) in allowed.iter_mut().zip(rows) {
             if let Some(words) = row.mask {
-                *word = words[tail.start / TOKENS_PER_WORD];
+                *word &= words[tail.start / TOKENS_PER_WORD];
             }
         }
-        let mut stored = [K::NEG_INFINITY_LOGIT; ROWS_PER_BATCH];
+        let mut stored = [[K::NEG_INFINITY_LOGIT; ROWS_PER_BATCH]; LOGITS_PER_STEP];
+        let mut buffer = [0.0; LOGITS_PER_STEP * ROWS_PER_BATCH];
         for first in tail.step_by(LOGITS_PER_STEP) {
-            let mut logits = [[f32::NEG_INFINITY; ROWS_PER_BATCH]; LOGITS_PER_STEP];
-            for (token, logits) in (first..length).zip(&mut logits) {
+            for (token, stored) in (first..length).zip(&mut stored) {
                 for (logit, row) in stored.iter_mut().zip(rows) {
                     *logit = row.elements[token * stride];
                 }
-                convert_logits_to_f32(bytemuck::cast_slice(&stored), K::TYPE, logits);
-                let bit = 1 << (token % TOKENS_PER_WORD);
-                for (logit, word) in logits.iter_mut().zip(&mask_words) {
-                    *logit = select_unpredictable(word & bit != 0, *logit, f32::NEG_INFINITY);
-                }
             }
+            let logits = as_f32(stored.as_flattened(), &mut buffer).as_chunks::<ROWS_PER_BATCH>().0;
             for lane in 0..ROWS_PER_BATCH {
-                let softmax = softmax_for::<S>(self.best_logits[lane], self.temperatures[lane]);
-                let terms: [f32; LOGITS_PER_STEP] =
-                    [logits[0][lane], logits[1][lane], logits[2][lane], logits[3][lane]];
+                let mut terms = [0.0; LOGITS_PER_STEP];
+                for (i, term) in terms.iter_mut().enumerate() {
+                    let is_allowed = allowed[lane] & 1 << (first % TOKENS_PER_WORD + i) != 0;
+                    *term = select_unpredictable(is_allowed, logits[i][lane], f32::NEG_INFINITY);
+                }
+                let softmax = self.softmax::<S>(lane);
                 let zero = WideSum::default();
                 self.add(
                     lane,
@@ -281,7 +296,7 @@ impl SoftmaxSums {
     #[inline(always)]
     fn convert_to_log_probabilities<S: Simd>(&self, logits: &mut PerRow<f32>) {
         for (lane, logit) in logits.iter_mut().enumerate() {
-            let softmax = softmax_for::<S>(self.best_logits[lane], self.temperatures[lane]);
+            let softmax = self.softmax::<S>(lane);
             *logit = softmax.to_log_softmax(self.total(lane)).log_probability(*logit);
         }
     }
@@ -290,7 +305,7 @@ impl SoftmaxSums {
     fn log_sum_exps<S: Simd>(&self) -> PerRow<f32> {
         let mut log_sum_exps = [0.0; ROWS_PER_BATCH];
         for (lane, log_sum_exp) in log_sum_exps.iter_mut().enumerate() {
-            let softmax = softmax_for::<S>(self.best_logits[lane], self.temperatures[lane]);
+            let softmax = self.softmax::<S>(lane);
             *log_sum_exp = softmax.to_log_softmax(self.total(lane)).log_sum_exp();
         }
         log_sum_exps
