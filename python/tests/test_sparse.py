@@ -65,6 +65,7 @@ def test_sparsify(kind, dtype, dim):
         ((2, 5, 9), 0, "float32"),
         # On the CPU, these have several words of flags for each column, and several tasks or tiles for the threads.
         ((9, 255, 17), 100, "int8"),
+        ((900, 13, 3), 4, "float32"),
         ((2, 9, 2100), 3, "float32"),
     ],
     ids=str,
@@ -77,9 +78,10 @@ def test_sparsify_channels(kind, shape, k, dtype):
     assert_same(kind, results, [sparse(x, flags), flags])
 
 
-def test_sparsify_channels_with_a_mask_and_a_k_for_each_column(kind):
-    x, random = keys((3, 37, 21)), np.random.default_rng(0)
-    allowed, ks = random.random(x.shape) < 0.2, random.integers(9, size=(3, 21))
+@pytest.mark.parametrize("columns", [3, 21])
+def test_sparsify_channels_with_a_mask_and_a_k_for_each_column(kind, columns):
+    x, random = keys((3, 37, columns)), np.random.default_rng(0)
+    allowed, ks = random.random(x.shape) < 0.2, random.integers(9, size=(3, columns))
     flags = kept(x, 8, 1, ks=ks, allowed=np.moveaxis(allowed, 1, -1))
     assert_same(kind, [sparsify(kind.put(x), 8, 1, ks=kind.put(ks), mask=kind.put(allowed))], [sparse(x, flags)])
 

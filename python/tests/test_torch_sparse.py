@@ -160,6 +160,16 @@ def test_sparsify_copies_no_rows_that_are_contiguous(kind, layout, dim):
     assert "aten::copy_" not in {event.name for event in profile.function_events}
 
 
+@pytest.mark.only("torch")
+def test_sparsify_on_the_cpu_copies_no_short_inner_dimension(kind):
+    x = tied_keys(kind, "channels_last")
+    contiguous = x.contiguous()
+    with torch.autograd.profiler.profile() as profile:
+        sparsify(contiguous, 2, 1)
+        sparsify(x, 2, 2)
+    assert "aten::copy_" not in {event.name for event in profile.function_events}
+
+
 @pytest.mark.parametrize("requires_grad", [False, True])
 def test_a_stored_call_of_the_operator_sparsify_has_a_contiguous_result(kind, requires_grad):
     """An exported program that does not pass `preserve_format` may go on with `view`."""

@@ -3,7 +3,7 @@
 //! The array has the shape `[outer, length, inner]`, so it consists of *matrices* whose columns are the
 //! segments. A *line* holds the keys at one index of adjacent columns. Scattering the items would jump between
 //! the lines. Instead, the selected indices of each column are turned into a bitmask, and each line is then
-//! written in one vectorised pass.
+//! written in one vectorised pass. Only narrow matrices are scattered.
 
 use super::SparsifyShape;
 use crate::cpu::{Cpu, Simd, SimdOp, dispatch, try_collect_vec};
@@ -14,6 +14,8 @@ use core::ops::Range;
 
 /// A wider matrix is split into *tiles* of this many columns, whose bitmasks stay in the L1 cache.
 const COLUMNS_PER_TILE: usize = 1024;
+/// The lines of a narrower matrix fill too few vectors, so its items are scattered.
+const MIN_COLUMNS_FOR_BITMASKS: usize = 16;
 
 /// The selected items of all columns. `T` is an unsigned integer as wide as the output's elements.
 #[derive(Clone, Copy)]
@@ -40,7 +42,11 @@ impl<T: RankBits> ColumnItems<'_, T> {
             let tile_len = length * inner;
             cpu.for_each_part(out, output_len as u64, tiles_per_task * tile_len, |first, out| {
                 let tiles = first / tile_len..(first + out.len()) / tile_len;
-                dispatch(WriteTilesOp { items: self, tiles, lines: out.chunks_mut(inner) });
+                if inner < MIN_COLUMNS_FOR_BITMASKS {
+                    self.scatter(tiles, out);
+                } else {
+                    dispatch(WriteTilesOp { items: self, tiles, lines: out.chunks_mut(inner) });
+                }
             });
             return Ok(());
         }
@@ -58,6 +64,22 @@ impl<T: RankBits> ColumnItems<'_, T> {
             dispatch(WriteTilesOp { items: self, tiles, lines: lines.iter_mut().map(|line| &mut **line) });
         });
         Ok(())
+    }
+
+    /// Writes whole `matrices` to `out`, one item at a time.
+    fn scatter(self, matrices: Range<usize>, out: &mut [T]) {
+        let SparsifyShape { length, inner, max_items, .. } = self.shape;
+        for (matrix, out) in matrices.zip(out.chunks_exact_mut(length * inner)) {
+            out.fill(T::ZERO);
+            let keys = self.keys.map(|keys| &keys[matrix * out.len()..]);
+            let indices = &self.indices[matrix * max_items * inner..][..max_items * inner];
+            for (&index, column) in indices.iter().zip((0..inner).cycle()) {
+                if (index as usize) < length {
+                    let position = index as usize * inner + column;
+                    out[position] = keys.map_or(T::from_u64(1), |keys| keys[position]);
+                }
+            }
+        }
     }
 }
 
