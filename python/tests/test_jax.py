@@ -164,13 +164,20 @@ def test_axis(kind, axis):
 
 
 @pytest.mark.parametrize("dtype", ["int8", "bfloat16", "float32", "float64"])
-@pytest.mark.parametrize(("shape", "k", "axis"), [((3, 40, 5, 2), 4, 1), ((9000, 3), 2, 0), ((2, 30, 200), 16, -2)])
+@pytest.mark.parametrize(("shape", "k", "axis"), [((3, 40, 9, 2), 4, 1), ((64, 33), 2, 0), ((2, 30, 200), 16, -2)])
 def test_a_small_k_along_an_inner_axis_is_not_transposed(kind, dtype, shape, k, axis):
     x, wanted = compare(kind, lambda top_k, x: top_k(x, k, axis=axis), keys(shape, dtype))
     text = jax.jit(partial(top_k, k=k, axis=axis)).lower(x).as_text()
     assert f"{TARGET}_of_columns" in text
     assert "transpose" not in text
     assert_same(top_k(x, k, axis=axis), wanted)
+
+
+@pytest.mark.parametrize("shape", [(40, 3), (9000, 3), (9000, 16)])
+def test_few_or_long_columns_are_transposed_only_on_the_cpu(kind, shape):
+    x, _ = compare(kind, lambda top_k, x: top_k(x, 2, axis=0), keys(shape))
+    text = jax.jit(partial(top_k, k=2, axis=0)).lower(x).as_text()
+    assert ("transpose" in text) == (kind.device == "cpu")
 
 
 def test_a_large_k_along_an_inner_axis_is_transposed(kind):
@@ -180,7 +187,7 @@ def test_a_large_k_along_an_inner_axis_is_transposed(kind):
 
 @on_the_cpu
 def test_sharded_columns_stay_where_they_are(kind):
-    plain = keys((2, 30, 8))
+    plain = keys((2, 30, 32))
     mesh, x = sharded(kind, plain, P("a", None, "b"), AxisType.Auto)
     select, spec = partial(top_k, k=3, axis=1), x.sharding.spec
     for program in select, jax.shard_map(select, mesh=mesh, in_specs=spec, out_specs=spec):
@@ -192,7 +199,7 @@ def test_sharded_columns_stay_where_they_are(kind):
 
 @pytest.mark.parametrize("named_dim", [0, 2, 3])
 def test_columns_on_an_explicit_mesh_of_one_device(kind, named_dim):
-    plain = keys((4, 20, 6, 2))
+    plain = keys((4, 20, 8, 2))
     mesh = jax.make_mesh((1,), ("a",), axis_types=(AxisType.Explicit,), devices=devices(kind)[:1])
     x = jax.device_put(plain, NamedSharding(mesh, P(*[None] * named_dim, "a")))
     with using(mesh):
