@@ -16,7 +16,7 @@ import pytest
 from launches import A100, seen_by, watching_driver
 from oracle import assert_same, expected, keys
 from process import run
-from xla_runtime import EXECUTE, INITIALIZE, PREPARE, Xla, buffers
+from xla_runtime import COLUMN_HANDLER, EXECUTE, INITIALIZE, PREPARE, Xla, buffers
 
 from cluster_topk import _native
 from cluster_topk.jax import _workspace_sizes
@@ -65,6 +65,22 @@ def test_the_stream_of_xla_gets_the_work_and_nothing_waits(kind, xla, dtype):
     assert xla.call(EXECUTE, arrays) is None
     assert has_work(emulated.state.stream)
     assert_same(kind, arrays[1:], wanted)
+
+
+@pytest.mark.parametrize(("shape", "k", "is_split"), [((3, 40, 9), 4, False), ((1, 40_000, 3), 2, True)])
+def test_columns_in_a_graph(kind, xla, shape, k, is_split):
+    x, item_shape = keys(shape), (shape[0], k, shape[2])
+    workspace_bytes = _native.xla_column_workspace_bytes("float32", shape, k)
+    assert (workspace_bytes > 0) == is_split
+    arrays = [emulated.asarray(x), emulated.full(item_shape, 77, "float32"), emulated.full(item_shape, 77, "int32")]
+    if is_split:
+        arrays.append(emulated.empty((1, 1, workspace_bytes), "uint8"))
+    assert xla.call(INITIALIZE, arrays, COLUMN_HANDLER) is None
+    with emulated.graph() as replay:
+        assert xla.call(EXECUTE, arrays, COLUMN_HANDLER) is None
+    replay()
+    values, indices = expected(x, k, dim=1)
+    assert_same(kind, arrays[1:3], (values, indices.astype(np.int32)))
 
 
 def test_the_third_result_is_the_workspace(kind, xla):

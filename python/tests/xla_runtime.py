@@ -11,6 +11,7 @@ from cluster_topk import _native
 PREPARE, INITIALIZE, EXECUTE = 1, 2, 3
 DTYPES = {"int8": 2, "int32": 4, "uint8": 6, "uint16": 7, "float32": 11, "float64": 12}
 HANDLER = c_void_p(_native.xla_handlers()[1])
+COLUMN_HANDLER = c_void_p(_native.xla_handlers(for_columns=True)[1])
 
 
 class Runtime(ctypes.Structure):
@@ -33,13 +34,13 @@ class Xla:
         assert self.library.ask_for_metadata(HANDLER, byref(self.runtime()), answer) is None
         return list(answer)
 
-    def call(self, stage: int, arrays: list[emulated.ndarray]) -> str | None:
-        """Calls the handler for one execution stage. Returns its error message, or None if it succeeds."""
+    def call(self, stage: int, arrays: list[emulated.ndarray], handler: c_void_p = HANDLER) -> str | None:
+        """Calls a handler for one execution stage. Returns its error message, or None if it succeeds."""
         count = len(arrays)
         dtypes = (c_int * count)(*(DTYPES[array.dtype.name] for array in arrays))
         data = (c_void_p * count)(*(array.memory.block.address for array in arrays))
         shapes = (c_int64 * (3 * count))(*(size for array in arrays for size in array.shape))
-        error = self.library.call(HANDLER, byref(self.runtime()), stage, count, dtypes, data, shapes)
+        error = self.library.call(handler, byref(self.runtime()), stage, count, dtypes, data, shapes)
         return error and error.decode()
 
 
