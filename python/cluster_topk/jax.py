@@ -202,6 +202,7 @@ _lower_to_lax = mlir.lower_fun(_lax_top_k, multiple_results=True)
 
 
 def _lower(platform: str, context: Any, operand: Any, *, k: int, is_stable: bool, axis: int) -> Any:
+    """Lowers the primitive to one of our custom calls, or to `lax.top_k` if neither supports the call."""
     shape, dtype = context.avals_in[0].shape, context.avals_in[0].dtype
     # JAX exports only custom calls that it knows to stay compatible.
     is_exported = context.module_context.lowering_parameters.for_export
@@ -216,10 +217,12 @@ def _lower(platform: str, context: Any, operand: Any, *, k: int, is_stable: bool
     # XLA can shard a custom call only along its leading dimensions, so a call that may be sharded is transposed.
     outer, length, inner = math.prod(shape[:axis]), shape[axis], math.prod(shape[axis + 1 :])
     workspace_bytes = _native.xla_column_workspace_bytes(dtype.name, (outer, length, inner), k)
-    # JAX refuses to merge the later dimensions if one of them has an explicit mesh axis, even of a single device.
+    # JAX cannot merge the dimensions after `axis` if one has an explicit mesh axis, even with a single device.
     may_be_sharded = _automatic_device_count(context) > 1 or any(context.avals_in[0].sharding.spec[axis + 1 :])
+    # On the CPU, transposing first is faster unless many short columns fill the SIMD lanes.
+    is_faster_in_place = platform == "cuda" or (inner >= 16 and length <= 64)
     select: Callable[[Any], Any]
-    if workspace_bytes is not None and not may_be_sharded:
+    if workspace_bytes is not None and is_faster_in_place and not may_be_sharded:
         select = partial(_select_columns, k=k, axis=axis, workspace_bytes=workspace_bytes if platform == "cuda" else 0)
     else:
         select_rows = partial(_top_k_p.bind, k=k, is_stable=is_stable, axis=len(shape) - 1)
