@@ -170,13 +170,14 @@ def main(arguments: list[str] | None = None, *, cluster_topk_variable: str = "")
             return 1
         print_line(f"The CPU is used, since GPU {gpu} cannot be: {error}")
         gpu = None
-    # This tries the patch of `torch.topk` in another process, and reports whether it takes effect.
     show_progress(0, "CLUSTER_TOPK=topk")
+    # `report` tries the patch of `torch.topk` in another process, and says whether it takes effect.
     for line in report(cluster_topk_variable, devices):
         print_line(line)
     tally = _run_checks(gpu, _CHECK_TIME_FRACTION * options.seconds)
     wrong = tally.wrong
     if not options.no_times:
+        # This budget covers only the timed calls. Generating the keys and loading the kernels take additional time.
         wrong += _run_benchmarks(modules["torch"], modules["numpy"], gpu, options.seconds / 10)
     if wrong:
         print_line(f"\nFAILED: wrong answers or errors: {wrong}. {tally.describe_skipped()}")

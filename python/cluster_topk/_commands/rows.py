@@ -52,6 +52,7 @@ class MaskCase:
 
     @property
     def booleans(self) -> bytes:
+        """The mask, with one byte per boolean. Each is the lowest bit of a random byte."""
         return random.Random(0).randbytes(self.rows * self.length).translate(bytes([0, 1] * 128))
 
     def __str__(self) -> str:

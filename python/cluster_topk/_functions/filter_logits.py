@@ -63,10 +63,11 @@ def filter_logits(
     framework = get_framework("logits", logits)
     min_tokens = framework.minimum(min_tokens, scalars.MAX_K)
     arguments["out"] = None
+    # Raising a smaller `k` to `min_tokens` changes the union only through the ties of the new k-th token.
     if keep_ties:
         arguments.update(_clamp_top_k(framework, logits, min_tokens, **top_k))
     kept = run(FILTER_LOGITS, logits, arguments)
-    # `keep_ties` applies only to top-k, and top-p may cut between equal logits, so this call keeps no extra ties.
+    # Only `min_tokens` tokens are exempt from the filters. Further ties must pass top-p, so this call drops them.
     no_filters = scalars.filter_arguments(temperature=None, min_p=None, top_p=None, top_p_among="survivors")
     only_top_k = {**arguments, **no_filters, "k": min_tokens, "ks": None, "max_k": None, "keep_ties": False}
     best = run(FILTER_LOGITS, logits, only_top_k)
@@ -79,13 +80,13 @@ def filter_logits(
 
 
 def _clamp_top_k(framework: Framework, logits: Any, min_k: int, k: Any, ks: Any, max_k: Any) -> dict[str, Any]:
-    """Returns `k`, `ks` and `max_k` by name, clamped to at least `min_k`. Values below 1 turn top-k off, and stay."""
+    """Returns `k`, `ks` and `max_k` by name, raised to at least `min_k`, except where they turn top-k off."""
     if scalars.is_integer(k) and not guard_or_false(k <= 0):
         framework.assume(k > 0)
         k = framework.maximum(k, min_k)
     max_k = None if max_k is None else framework.maximum(max_k, min_k)
     if isinstance(ks, (list, tuple)):
-        # `run` will see only the array, whose values it cannot check on a GPU.
+        # Check the list before it becomes an array, whose values `run` cannot check on a GPU.
         if framework.is_on_gpu(logits):
             check_filters(framework, logits, {"ks": ks, "max_k": max_k})
         ks = framework.listed(logits, "ks", ks, "int64")

@@ -91,6 +91,7 @@ def merge(
         The values, and their ids as int64. A row with fewer than `k` entries is padded with the id -1 and the worst
         value of the dtype, or with the value 0 when you select the largest magnitudes.
     """
+    # `REQUIRED` is None, so an omitted `ids` or `k` is None here.
     if isinstance(values, (list, tuple)):
         _expect_parts(values)
         are_results = all(isinstance(part, tuple) and len(part) >= 2 for part in values)
@@ -153,11 +154,12 @@ def _merge_along_dim(dim: Any, values: Any, ids: Any, arguments: dict[str, Any])
     values = [dim_last("a part of values", part) for part in values] if is_list else dim_last("values", values)
     ids = [dim_last("a part of ids", part) for part in ids] if is_list_of_arrays(ids) else dim_last("ids", ids)
     views = [framework.move_dim(result, -1, dim) for result in _merge_along_last_dim(values, ids, arguments)]
+    # Converting a view to its own dtype makes a contiguous copy.
     return Merged(*[framework.converted(view, framework.dtype_name(view.dtype)) for view in views])
 
 
 def _expect_parts(values: Sequence[Any]) -> None:
-    """Rejects an empty list, a bare `Packed`, and `Packed` parts with several rows. One packed row is a valid part."""
+    """Rejects an empty list, a `Packed` tuple in place of the list, and a `Packed` part with more than one row."""
     if not values:
         raise ValueError("values is an empty list: it must have at least one part")
     has_packed_rows = any(isinstance(part, Packed) and part.offsets.shape[0] > 2 for part in values)

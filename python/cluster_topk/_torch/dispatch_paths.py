@@ -32,11 +32,11 @@ def choose_path(x: Tensor, out: Any) -> DispatchPath:
     | `x` is nested | operator | that path rejects it before anything reads its shape |
     | tracing, a tensor subclass or a dispatch mode | operator | each must be able to intercept the call |
     | forward-mode AD, or `x` is a negated view | operator | the tangent or the sign would be lost |
-    | with `out`: it or `x` needs a gradient, or it is a negated view | operator | torch must see the write |
-    | any other call with `out` | direct | the native module rejects tensors without memory |
+    | with `out`: `x` or `out` needs a gradient, or `out` is a negated view | operator | torch must see the write |
+    | any other call with `out` | direct | if a tensor has no memory, the native module reports the error |
     | `x` is a meta tensor, or inside `vmap` or `torch.func` | operator | the tensor has no memory |
     | `needs_gradient(x)` is false | direct | |
-    | `x` is a wrapper that has outlived its transform | operator | the tensor has no memory |
+    | `x` has escaped from a `torch.func` transform, and is still wrapped | operator | the tensor has no memory |
     | otherwise | gradient | |
 
     On the operator path, `operators/gradients.py` checks `needs_gradient` again for each transform.

@@ -28,9 +28,10 @@ def compared_calls(
 ) -> Iterator[tuple[list[Any], bool]]:
     """Yields calls of `our_topk` and `torch.topk` on the same random keys, and whether their results agree.
 
-    `shape` is `(rows, length, k)`. `gpu` is the current device inside the context, or None for the CPU.
+    `shape` is `(rows, length, k)`. The context makes `gpu` the current device. If `gpu` is None, the calls use the CPU.
     """
     rows, length, k = shape
+    # With a negative index, `torch.cuda.device` does nothing.
     with torch.cuda.device(-1 if gpu is None else gpu):
         x = random_keys(torch, (rows, length), "float32", gpu)
         calls = [partial(function, x, k) for function in (our_topk, torch.topk)]

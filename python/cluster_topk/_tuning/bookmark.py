@@ -6,23 +6,23 @@ from pathlib import Path
 
 
 class Bookmark:
-    """Counts the calls that a run has started to retune, in a file next to the table. A complete run removes the file.
+    """Counts the calls that a run has retuned, fully or until their time ran out, in a file next to the table.
 
-    The file's name contains a hash of `repr(calls)`, so that different commands can share a table. Renaming `_Call`,
-    `Case` or one of their fields changes that hash, and makes an interrupted run start over.
+    A complete run removes the file. Its name contains a hash of `repr(calls)`, so that different commands can share a
+    table. Renaming `_Call`, `Case` or one of their fields changes that hash, and makes an interrupted run start over.
     """
 
     def __init__(self, table: str, calls: object) -> None:
         self.path = Path(f"{table}.again-{hashlib.sha256(repr(calls).encode()).hexdigest()[:8]}")
-        self.started_calls = 0
+        self.retuned_calls = 0
         # If the file is missing or truncated, the run starts over.
         with suppress(FileNotFoundError, ValueError):
-            self.started_calls = int(self.path.read_text())
+            self.retuned_calls = int(self.path.read_text())
 
-    def advance(self, started_calls: int) -> None:
-        if started_calls > self.started_calls:
-            self.path.write_text(f"{started_calls}\n")
-            self.started_calls = started_calls
+    def advance(self, retuned_calls: int) -> None:
+        if retuned_calls > self.retuned_calls:
+            self.path.write_text(f"{retuned_calls}\n")
+            self.retuned_calls = retuned_calls
 
     def remove(self) -> None:
         self.path.unlink(missing_ok=True)

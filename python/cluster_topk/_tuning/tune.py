@@ -70,7 +70,10 @@ def _random_keys(shape: tuple[int, int], dtype: str, gpu: int) -> Any:
 
 @dataclass(frozen=True)
 class _Call:
-    """A case with the dtype, GPU and order to tune it for. See `Bookmark` before you rename a field."""
+    """A case with the dtype, GPU and order to tune it for. See `Bookmark` before you rename a field.
+
+    `cases.py` defines *class*, *form* and *bound*. A case without a form is a plain `topk` call from `--shape`.
+    """
 
     case: Case
     dtype: str
@@ -83,7 +86,7 @@ class _Call:
         return self.case.is_sorted if self.case.form is None else bool(ORDERS[self.order])
 
     @property
-    def is_small(self) -> bool:
+    def is_small_or_topk(self) -> bool:
         return self.case.form is None or self.case.key_count <= _MAX_SMALL_CASE_KEYS
 
     @property
@@ -99,7 +102,10 @@ class _Call:
         return _random_keys((self.case.rows, width), self.dtype, self.gpu)
 
     def options_by_batch(self, keys: Any) -> dict[str, Options]:
-        """Returns the options of `select` for each batch of row lengths, by name. A `topk` call has one batch."""
+        """Returns the options of `select` for each *batch*, or set of row lengths, by its label in the output.
+
+        A `topk` call has one batch, in which the lengths are "known" because every row is full.
+        """
         if self.case.form is None:
             return {"known": {}}
         bound = min(self.case.length, keys.shape[1])
@@ -130,8 +136,8 @@ class _Call:
         if self.case.form == "ends":
             ends = [start + length for start, length in zip(starts, lengths, strict=True)]
             return {"starts": on_gpu("starts", starts), "ends": on_gpu("ends", ends)}
-        offsets = on_gpu("starts", starts)
-        return {"starts": offsets, "lengths": on_gpu("lengths", lengths), "index_offsets": offsets}
+        gpu_starts = on_gpu("starts", starts)
+        return {"starts": gpu_starts, "lengths": on_gpu("lengths", lengths), "index_offsets": gpu_starts}
 
     @contextmanager
     def launch_mode(self) -> Iterator[None]:
@@ -159,13 +165,13 @@ class _CaseTuner(Tuner):
     All variants compete on the first batch. On later batches, only the variants that can still win are timed.
     """
 
-    def __init__(self, args: argparse.Namespace, seen_classes: set[str], starts_over: bool) -> None:
+    def __init__(self, args: argparse.Namespace, seen_classes: set[str], must_retune: bool) -> None:
         super().__init__(args.table)
         self.args = args
         # The classes of the earlier cases of this run. With the ascending order, several forms share a class.
         self.seen_classes = seen_classes
         # Whether to retune the class even if the table has an entry for it.
-        self.starts_over = starts_over
+        self.must_retune = must_retune
         # Whether an earlier case of this run has the same class.
         self.is_duplicate = False
         self.reports: list[_native.Report] = []
@@ -173,17 +179,19 @@ class _CaseTuner(Tuner):
         self.total_report: _native.Report | None = None
 
     def terms(self, status: _native.Status) -> TuningRequest | None:
+        """Returns the time limit and the variants to try for the next batch, or None to skip its class."""
         if self.total_report is not None:
             return TuningRequest(math.inf, self.total_report.contenders())
         self.is_duplicate = status.class_name in self.seen_classes
         self.seen_classes.add(status.class_name)
         if self.is_duplicate:
             return None
-        if self.starts_over:
+        if self.must_retune:
             return TuningRequest(self.args.seconds, None)
         return None if status.is_finished else TuningRequest(self.args.seconds, status.left_to_try)
 
     def keep(self, status: _native.Status, report: _native.Report) -> None:
+        """Adds the report of one batch to the total."""
         self.reports.append(report)
         previous = self.total_report
         # `combined` returns None if the two batches differ in their class or in the planner's choice.
@@ -201,7 +209,7 @@ def _compile_kernels(calls: list[_Call], processes: int) -> None:
     # For each kernel, one call that uses it.
     call_by_kernel: dict[str, _Call] = {}
     for call in calls:
-        for kernel in call.kernels() if call.is_small else []:
+        for kernel in call.kernels() if call.is_small_or_topk else []:
             call_by_kernel.setdefault(kernel, call)
     print_line(f"Compiling {len(call_by_kernel)} kernels in {processes} processes")
     # CUDA does not survive a fork.
@@ -235,7 +243,7 @@ def _tune(call: _Call, tuner: _CaseTuner) -> _Outcome:
     _native.follow_table(tuner.path, tuner.total_report)
 
     torch_micros = None
-    if _cuda_torch() and call.is_small:
+    if _cuda_torch() and call.is_small_or_topk:
         rows = keys[:, : case.length]
         torch_micros = 1e6 * timing.time_topk(_cuda_torch(), rows, min(case.k, rows.shape[1]), is_sorted=case.is_sorted)
     planned = tuner.total_report.planned()
@@ -250,7 +258,7 @@ def _tune(call: _Call, tuner: _CaseTuner) -> _Outcome:
         return _Outcome.WRONG
     if tuner.total_report.has_untimed_end():
         # To win, a variant must also be timed at the smallest and largest shapes of its class. The report says why
-        # that has failed, and the cause may be temporary.
+        # some variant could not be timed there. The cause may be temporary.
         print_line(f"{tuner.total_report}\nTo try these again: --again")
     return _Outcome.OUT_OF_TIME if tuner.reports[0].ran_out_of_time() else _Outcome.DONE
 
@@ -266,8 +274,8 @@ def _tune_if_it_fits(call: _Call, tuner: _CaseTuner) -> _Outcome:
         print_line(f"  {call.case!s:36}is left out: the GPU has too little free memory")
         return _Outcome.OUT_OF_MEMORY
     finally:
-        # The framework's cache would keep the keys of all large cases, and the tuner cannot allocate from that cache.
-        if not call.is_small:
+        # The caching allocator of torch or CuPy would hold on to the memory of large cases, which the tuner needs.
+        if not call.is_small_or_topk:
             _free_cached_memory()
 
 
@@ -286,7 +294,7 @@ def _tune_all(calls: list[_Call], args: argparse.Namespace) -> Counter[_Outcome]
     if args.indexer:
         print_line(f"The order of an indexer's indices: {args.order}")
     bookmark = Bookmark(args.table, calls) if args.again else None
-    if bookmark and bookmark.started_calls:
+    if bookmark and bookmark.retuned_calls:
         print_line(f"This goes on with an earlier run of --again. To start over, delete {bookmark.path}")
     if args.processes > 1 and _native.falls_back_to_ptx(args.gpu):
         _compile_kernels(calls, args.processes)
@@ -299,8 +307,8 @@ def _tune_all(calls: list[_Call], args: argparse.Namespace) -> Counter[_Outcome]
             outcomes[_Outcome.OUT_OF_TIME] += len(calls) - i
             break
         show_progress(i / len(calls), str(call.case))
-        starts_over = bookmark is not None and i >= bookmark.started_calls
-        outcomes[_tune_if_it_fits(call, _CaseTuner(args, seen_classes, starts_over))] += 1
+        must_retune = bookmark is not None and i >= bookmark.retuned_calls
+        outcomes[_tune_if_it_fits(call, _CaseTuner(args, seen_classes, must_retune))] += 1
         if bookmark:
             bookmark.advance(i + 1)
     if bookmark and not outcomes[_Outcome.OUT_OF_TIME]:

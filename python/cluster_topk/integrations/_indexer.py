@@ -40,9 +40,11 @@ def select_into(out: Tensor, scores: Tensor, options: dict[str, Any], raw_indice
         max_length = min(max_length, table_shape[1] * options["page_size"])
         # `select` would copy a table that has gaps between its rows, so make the gaps part of the rows.
         options["page_table"] = table if table.is_contiguous() else _widen_rows(table, table.stride(0))
+    # Keep the caller's `max_length` only if it is positive and tighter than this one.
     if not 0 < options.get("max_length", 0) < max_length:
         options["max_length"] = max_length
-    # The serving kernel's fast path loads 16 bytes at a time, even at the end of the last row, so widen the rows.
+    # The serving kernel's fast path loads 16 bytes at a time, even at the end of the last row, so widen the rows to a
+    # multiple of 16 bytes. A multiple of 16 keys needs no widening in any dtype.
     if width % 16:
         scores = _widen_rows(scores, width + -width % (16 // scores.element_size()))
     options.update(ORDERS[index_order()])

@@ -26,7 +26,7 @@ def route_tokens(
     )
     if groups <= 1:
         groups = best_groups = 1
-    # The original functions score a group by the sum of its two best experts.
+    # The servers' routers that we replace score a group by the sum of its two best experts.
     fall_back_unless(groups == 1 or experts >= 2 * groups, "a group must have two experts")
     fall_back_unless(k <= experts // groups * best_groups, "the best groups must have k experts")
 

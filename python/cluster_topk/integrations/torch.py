@@ -112,8 +112,8 @@ def _install(torch: Any, undo: ExitStack) -> None:
     overloads = torch.ops.aten.topk.default, torch.ops.aten.topk.values
     if tuple(str(getattr(overload, private.SCHEMA.name)) for overload in overloads) != _SCHEMAS:
         raise RuntimeError("the operator has unknown parameters")
-    # Newer versions of torch may override the kernel themselves, later in `import torch` than the call of `patch` for
-    # `CLUSTER_TOPK=topk`. The last registration wins, so import the module with their overrides first.
+    # Newer versions of torch have a module that may override `topk` too, and the last registration wins. With
+    # `CLUSTER_TOPK=topk`, we run before `import torch` reaches that module, so this lookup imports it now.
     private.NEWER_KERNELS.or_else(None)
     _tuning_table.load()
     # A ROCm build also uses the dispatch key "CUDA", but its `torch.version.cuda` is None.

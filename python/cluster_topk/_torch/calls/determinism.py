@@ -1,7 +1,7 @@
-"""Makes a selection deterministic when autograd records it.
+"""Makes a selection deterministic, for calls that autograd records or that several ranks run on the same rows.
 
-`torch.utils.checkpoint` runs such a call twice, and scatters the gradient of the first run's results to the indices of
-the second run. Both runs must therefore return the same items in the same order. The CPU engine always does.
+`torch.utils.checkpoint` runs a recorded call twice, and scatters the gradient of the first run's results to the indices
+of the second run. Both runs must therefore return the same items in the same order. The CPU engine always does.
 
 The native module applies the same rule in `Framework::reproducible_contract`, to the calls for which `must_repeat` in
 `framework.py` returns True.
@@ -44,7 +44,9 @@ def deterministic_options(x: Tensor, k: Any, sorted: bool, options: Mapping[str,
     if is_unsorted and _is_index_order_cheaper(x, k, options):
         return True, {**options, "order": "sorted_by_index"}
     if order is None:
+        # With `sorted=True`, the default order is "stable_sorted".
         return True, options
     if sorted or order == "unsorted":
         return True, {**options, "order": deterministic_order(x, order)}
+    # `sorted=False` contradicts this `order`.
     return sorted, options

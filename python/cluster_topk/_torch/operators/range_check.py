@@ -1,7 +1,7 @@
 """Runs the native range check, `check_numbers`, for a call that may be traced.
 
 If all sizes and values are concrete, the check runs at trace time. If some are symbolic or stored in tensors, the trace
-may be reused with other values. It then records the operator `check_numbers`, which checks every call at run time.
+may be reused with other values. In that case we add a custom operator to the trace, which runs the check on every call.
 """
 
 from ast import literal_eval
@@ -18,7 +18,7 @@ from ..calls.operands import float_tensor
 from ..probes import assume_constant_result, may_be_symbolic
 
 _assert = private.ASSERT.get()
-# In a `layout`, this count means that an argument's values are stored in a tensor.
+# Stands in for the number of an argument's values if they are stored in a tensor. See `layout` in `_run`.
 _IN_A_TENSOR = -1
 
 
@@ -83,7 +83,7 @@ def check_in_trace(shape: list[int], index_dtype: str, descriptions: Description
             integers += sizes
             floats.append(values)
             continue
-        # Skip a list of integers that contains a float: converting the list to a tensor rejects it later.
+        # If an integer argument contains a float, check only its shape. Its conversion to a tensor rejects it later.
         has_values = values and not (index_dtype and any(isinstance(value, float) for value in values))
         layout += f"('{name}', {len(sizes)}, {len(values or []) if has_values else None}),"
         integers += sizes

@@ -19,7 +19,7 @@ from .split import SplitRows
 
 # If the option on the right is given, the option on the left is a shared table in which each row looks up its entry.
 _TABLE_INDEX_OPTIONS = {"mask": "mask_rows", "page_table": "page_rows"}
-# With `next_n`, these options have one entry for each group of rows.
+# With `next_n`, these options have one entry for each *group* of `next_n` adjacent rows.
 _PER_GROUP_OPTIONS = ("lengths", "ends")
 
 
@@ -77,7 +77,8 @@ def _local_option(rows: Rows, name: str, options: dict[str, Any], group_size: in
     """Returns this rank's part of the option `name`. Each entry of its array covers `group_size` rows."""
     value = options[name]
     if name not in SELECT_ARRAYS or not is_array(value):
-        # A tensor here stands in for a scalar, so it must not become a meta tensor on a rank outside the mesh.
+        # A tensor here stands in for a scalar, whose value is needed. On a rank outside the mesh, `rows.to_full` would
+        # return a meta tensor.
         return gather_full(value)
     is_table = name in _TABLE_INDEX_OPTIONS and options.get(_TABLE_INDEX_OPTIONS[name]) is not None
     needs_slicing = rows.is_batch_sharded or (name == "mask" and isinstance(rows, SplitRows))
@@ -97,6 +98,7 @@ def local_parameters(rows: Rows, arguments: dict[str, Any]) -> dict[str, Any]:
 
 
 def _local_parameter(rows: Rows, name: str, arguments: dict[str, Any]) -> Any:
+    """Returns this rank's part of a sampling argument, which unlike most options may be one entry for all rows."""
     value = arguments[name]
     if name not in (*ROW_PARAMETERS, "ids") or not is_array(value):
         return _local_option(rows, name, arguments)
@@ -104,8 +106,8 @@ def _local_parameter(rows: Rows, name: str, arguments: dict[str, Any]) -> Any:
         return rows.to_full(value)
     array = to_tensor(rows, name, value, "float32" if name in FLOAT_PARAMETERS else "int64")
     entry_shape = [rows.x.shape[-1]] if name == "ids" else []
-    is_shared = array.dim() <= len(entry_shape)
-    return rows.to_full(array) if is_shared else rows.local_entries(name, array, entry_shape)
+    is_shared_by_all_rows = array.dim() <= len(entry_shape)
+    return rows.to_full(array) if is_shared_by_all_rows else rows.local_entries(name, array, entry_shape)
 
 
 def expect_no_outputs(outputs: dict[str, Any]) -> None:

@@ -18,7 +18,10 @@ _ARRAY_ARGUMENTS = ("bias", "padding", "unpadded_tokens")
 
 
 def _local_token_count(rows: Rows, count: Tensor) -> Tensor:
-    """Returns how many of the batch's first `count` tokens are on this rank. They precede its other tokens."""
+    """Returns how many of the batch's first `count` tokens are on this rank.
+
+    A shard keeps the order of the batch, so these tokens also come first in the shard, and a count describes them.
+    """
     token_indices = torch.arange(math.prod(rows.shape), device=rows.keys.device).view(rows.shape)
     return (rows.local_entries("the tokens", token_indices) < count.long()).sum().to(count.dtype)
 

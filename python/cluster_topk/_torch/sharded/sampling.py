@@ -34,12 +34,13 @@ def sample(calls: LocalCalls, logits: Any, arguments: dict[str, Any]) -> list[An
     if is_compiling() and is_strided(logits.placements):
         return list(call_eagerly(sample, calls, logits, arguments))
     logits, dim = in_default_order(logits), wrap_dim(logits, -1)
-    # A small `k` counts as a top-k even if it exceeds the vocabulary, whose size the ranks may disagree about.
+    # The ranks may disagree about the vocabulary size, but must choose alike. Overstate a small size, so that a `k` of
+    # up to `MAX_K_FOR_ANY_SHARDS` is in use on every rank.
     in_use = options_in_use(arguments, TORCH.maximum(length_along(logits, dim), MAX_K_FOR_ANY_SHARDS + 1))
     sends_winners = all(option in _WINNER_OPTIONS for option in in_use)
-    k = 1 if sends_winners else _candidates_per_shard(arguments, in_use)
-    is_split = sends_candidates(logits, dim, k, arguments["id_offset"])
-    rows = SplitRows(logits, dim, k, arguments["k"]) if is_split else make_rows(logits, dim)
+    shard_k = 1 if sends_winners else _candidates_per_shard(arguments, in_use)
+    is_split = sends_candidates(logits, dim, shard_k, arguments["id_offset"])
+    rows = SplitRows(logits, dim, shard_k, arguments["k"]) if is_split else make_rows(logits, dim)
 
     seed = arguments["seed"]
     spans_ranks = any(
@@ -53,31 +54,35 @@ def sample(calls: LocalCalls, logits: Any, arguments: dict[str, Any]) -> list[An
     check_replicated(calls.check_filters, rows, arguments, _RANGE_CHECKED)
     local_args = local_parameters(rows, arguments)
     if isinstance(rows, SplitRows):
-        results = _from_candidates(calls, rows, None if sends_winners else k, local_args)
+        results = _from_candidates(calls, rows, None if sends_winners else shard_k, local_args)
     else:
         results = calls.sample(rows.keys, local_args)
     return [rows.to_dtensor(part, has_items=part.dim() == logits.dim()) for part in results]
 
 
-def _from_candidates(calls: LocalCalls, rows: SplitRows, k: Any, local_args: dict[str, Any]) -> Any:
-    """Samples among the best `k` tokens of each shard, or among the shards' winners if `k` is None."""
+def _from_candidates(calls: LocalCalls, rows: SplitRows, top_k: Any, local_args: dict[str, Any]) -> Any:
+    """Samples among the best `top_k` tokens of each shard, or among the shards' winners if that is None."""
     shard = rows.keys
-    if k is None:
+    if top_k is None:
         local_candidates = _sample_shard(calls, rows, local_args)
     else:
-        local_candidates = calls.select(shard, k, mask=local_args["mask"], nans="last", index_dtype=torch.int32)[:2]
+        local_candidates = calls.select(shard, top_k, mask=local_args["mask"], nans="last", index_dtype=torch.int32)[:2]
     local_sums: Any = ()
     if local_args["log_probabilities"] == "vocabulary":
+        # These log-probabilities ignore the temperature and the mask. Of the summary, only the sums are needed.
         local_sums = summarize_shard(calls, shard, {"k": 1, "temperature": 1.0, "mask": None})[2]
     logits, ids, sums, _ = rows.shards.exchange_candidates(*local_candidates, *local_sums)
 
-    # A `max_k` that covers the vocabulary lets `ks` turn top-k off. It may not cover the padded candidates, so drop it.
+    # `ks` can turn top-k off only if `max_k` is None or at least the row length. With their padding, the candidates can
+    # outnumber the vocabulary, so drop a `max_k` that is at least the vocabulary size.
     covers_vocabulary = local_args["max_k"] is not None and guard_or_false(local_args["max_k"] >= rows.x.shape[-1])
     arguments = {**local_args, "mask": None, "ids": ids, "max_k": None if covers_vocabulary else local_args["max_k"]}
     results = list(calls.sample(logits, arguments))
     if covers_vocabulary and local_args["survivors"]:
-        results[-2:] = [each[..., :k].contiguous() for each in results[-2:]]
+        # Without `max_k`, the survivors and their probabilities have a column for every candidate.
+        results[-2:] = [each[..., :top_k].contiguous() for each in results[-2:]]
     if sums:
+        # `results` starts with the tokens and their log-probabilities, which so far account only for the candidates.
         is_sampled = (ids + local_args["id_offset"] == results[0][..., None]) & (ids >= 0)
         sampled_logits = logits.where(is_sampled, -torch.inf).amax(-1, keepdim=True)
         results[1] = combine(calls, sampled_logits, ShardSums(*sums), 1.0).log_probabilities.squeeze(-1)
