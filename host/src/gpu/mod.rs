@@ -312,7 +312,7 @@ impl Gpu {
 
     /// Returns whether the kernels are loaded from precompiled cubins or JIT-compiled by the driver.
     ///
-    /// A [plan](crate::plan::GpuPlan::kernel_code) gives the same information for a single kernel.
+    /// A [plan](crate::plan::GpuPlan::code) gives the same information for a single kernel.
     #[must_use]
     pub fn kernel_code(&self) -> KernelCode {
         self.kernel_cache.kernel_code(embedded::EMPTY_KERNEL.module)

@@ -1,8 +1,9 @@
 """Checks and converts the scalar arguments of all functions. Each job has a table with the parser of each scalar.
 
-The operator and sharded paths get their arguments from `parse`, and do not check them again. The direct and gradient
-paths skip `parse` to save time: the native module reads plain Python values itself, and calls `bits`, `number` or
-`flag` for any other value. Ranges and allowed strings are left to the native module on every path.
+The operator and sharded paths get their arguments from `parse_for_operator` and `parse`. A sharded call then makes
+ordinary calls on its shards, which check their own arguments. The direct path and most calls with a gradient skip the
+tables to save time: the native module reads plain Python values itself, and calls `bits`, `number` or `flag` for any
+other value. Ranges and allowed strings are left to the native module on every path.
 
 While torch traces a call, a scalar may be a *symbol* (`SymInt` or `SymFloat`). Comparing one adds a guard to the trace.
 """

@@ -153,10 +153,11 @@ impl<'t> VariantRunner<'t> {
     ///
     /// # Safety
     ///
-    /// `stream` must be a live stream of the engine's context. The call's buffers, including its workspace,
-    /// must stay live until the work has completed, and all other accesses to them must be ordered with the
-    /// stream that runs the work. If `stream` is being captured, that is the stream on which the graph is
-    /// launched.
+    /// `stream` must be a live stream of the engine's context, and that context must be current.
+    ///
+    /// The call's buffers, including its workspace, must stay live until the work has completed, and all
+    /// other accesses to them must be ordered with the stream that runs the work. If `stream` is being
+    /// captured, that is the stream on which the graph is launched.
     unsafe fn enqueue(&self, planned: &PlannedCall, stream: CUstream) -> Result<(), Error> {
         let steps = planned.steps();
         let functions = self.gpu.load_functions(&steps)?;

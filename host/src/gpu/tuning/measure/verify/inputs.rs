@@ -22,8 +22,8 @@ pub(super) struct InputReader<'m> {
     magnitude: Magnitude,
     keys: HostMirror<'m>,
     values: HostMirror<'m>,
-    /// The row lengths. If each segment has its own begin and end offset (`SegmentForm::Windows`), these are
-    /// the end offsets instead.
+    /// The row lengths, one for each group of `next_n` rows. With `SegmentForm::Windows` or
+    /// `Flags::LENGTHS_ARE_ENDS`, these are the end offsets instead.
     sizes: ScalarMirror<'m>,
     /// The start of each segment, if the call gives it.
     offsets: ScalarMirror<'m>,
