@@ -1,11 +1,12 @@
-"""The CPU engine against ONNX Runtime's TopK and NumPy's top_k, on the same keys.
+"""Benchmarks the CPU engine against ONNX Runtime's TopK and NumPy's top_k on the same input.
 
     pip install onnx onnxruntime 'numpy>=2.6'
     python3 benches/cpu_peer.py [OPTION ...] [SEGMENTSxKEYSxK ...]
 
-Each library allocates and writes the largest keys and their 64-bit indices, and all must select the same keys.
-A time is the fastest of 30 calls, or of as many as start within 0.2 s, but of at least 3.
-The ratio is the faster peer's time divided by cluster-topk's.
+By default, each library allocates and writes the k largest keys and their 64-bit indices.
+The script fails if the libraries select different keys.
+Each time is the fastest of 3 to 30 calls. After the third call, no new call starts once 0.2 s have passed.
+The ratio is the speedup: the faster baseline's time divided by cluster-topk's time.
 """
 
 import argparse
@@ -46,7 +47,7 @@ DISTRIBUTIONS = ["normal", "sorted", "reversed", "all-equal", "clustered", "few-
 COMMAND = ["cargo", "run", "--quiet", "--release", "--package", "cluster-topk-benches", "--bin", "cpu_rows", "--"]
 TIMES = "\N{MULTIPLICATION SIGN}"
 
-# `cpu_rows` times the engine by the same three numbers.
+# `cpu_rows` uses the same limits to time the engine.
 MIN_CALLS = 3
 MAX_CALLS = 30
 BUDGET_SECONDS = 0.2
@@ -69,7 +70,7 @@ class Case:
         return 0 if self.columns else 1
 
     def shape(self, length: int) -> tuple[int, int]:
-        """The shape of an array with `length` elements for each segment."""
+        """Returns the shape of an array with `length` elements per segment."""
         return (length, self.rows) if self.columns else (self.rows, length)
 
 
@@ -92,7 +93,7 @@ def milliseconds(call: Callable[[], object]) -> float:
 
 
 def time_ours(case: Case, command: list[str]) -> tuple[np.ndarray, float, Result]:
-    """Returns the keys, the milliseconds of a plain read of them, and the engine's result."""
+    """Runs `cpu_rows`. Returns its input keys, the milliseconds it takes just to read them, and the engine's result."""
     flags = [f"--{word}" for word in ("columns", "f64", "unsorted", "indices") if getattr(case, word)]
     output = subprocess.run(
         [*command, case.distribution, *map(str, (case.rows, case.length, case.k)), *flags],
@@ -104,7 +105,7 @@ def time_ours(case: Case, command: list[str]) -> tuple[np.ndarray, float, Result
     ours, read = map(float, times.split())
 
     def array(dtype: type, length: int, offset: int) -> np.ndarray:
-        # The copy gives the peers an array as NumPy allocates it.
+        # Copy, so that the baselines get an array that NumPy allocated, not a view of the output bytes.
         return np.frombuffer(data, dtype, case.rows * length, offset).reshape(case.shape(length)).copy()
 
     dtype = np.float64 if case.f64 else np.float32
@@ -160,7 +161,10 @@ def time_numpy(case: Case, keys: np.ndarray) -> Result:
 
 
 def selected_keys(case: Case, keys: np.ndarray, result: Result) -> np.ndarray:
-    """The keys at the result's indices, in an order that can be compared. Of tied keys a peer may take any."""
+    """Validates `result` and returns the keys at its indices, sorted if the case allows any output order.
+
+    Results are compared by key and not by index, because the libraries may break ties differently.
+    """
     assert np.diff(np.sort(result.indices, case.axis), axis=case.axis).all(), f"an index is repeated: {case}"
     selected = np.take_along_axis(keys, result.indices, case.axis)
     if result.best is not None:
@@ -169,7 +173,10 @@ def selected_keys(case: Case, keys: np.ndarray, result: Result) -> np.ndarray:
 
 
 def measure(case: Case, command: list[str]) -> list[float]:
-    """Returns the milliseconds of a plain read, cluster-topk, ONNX Runtime and NumPy. Fails if their keys differ."""
+    """Returns the times, in milliseconds, of a plain read of the keys, cluster-topk, ONNX Runtime and NumPy.
+
+    Raises if the libraries select different keys.
+    """
     keys, read, ours = time_ours(case, command)
     peers = [time_onnx_runtime(case, keys), time_numpy(case, keys)]
     selected = selected_keys(case, keys, ours)

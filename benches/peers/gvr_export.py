@@ -1,8 +1,8 @@
-"""Compiles the kernels of GVR V2 for an H200, without a GPU, and writes what `gvr.cu` needs to launch them.
+"""Compiles the GVR V2 kernels for an H200 and generates their launch code for `gvr.cu`. Needs no GPU.
 
     python3 gvr_export.py FOLDER --indexer ROWS,LENGTH,K... --prefill ROWS,LENGTH,K... --packed ROWS,LENGTH,K...
 
-FOLDER gets `kernels.a` and `launches.hpp`. FlashInfer's own planner chooses each kernel and its arguments.
+Writes `kernels.a` and `launches.hpp` to FOLDER. FlashInfer's own planner chooses each shape's kernel and arguments.
 """
 
 import argparse
@@ -30,7 +30,10 @@ folder.mkdir(exist_ok=True)
 
 
 def export(name: str, compile_kernel: Callable[[], Any]) -> str:
-    """Stands in for FlashInfer's cache of kernels. Each takes seconds, so those of earlier builds are kept."""
+    """Compiles a kernel to `FOLDER/<name>.o` and returns `name`. Replaces FlashInfer's kernel cache.
+
+    Compiling a kernel takes seconds, so an object file from an earlier build is reused.
+    """
     if not (folder / f"{name}.o").exists():
         compile_kernel().export_to_c(str(folder / "part"), function_name=name, host_cpu="x86-64")
         (folder / "part").rename(folder / f"{name}.o")
@@ -40,13 +43,13 @@ def export(name: str, compile_kernel: Callable[[], Any]) -> str:
 os.environ["CUTE_DSL_ARCH"] = "sm_90a"
 kernels: Any = importlib.import_module("gvr2_topk_decode")
 kernels._persist = export
-# The compiler divides a multiprocessor's memory by what it learns from the GPU at hand.
+# The compiler queries the local GPU to decide how to partition an SM's memory, so mock an H200's answers.
 compiler: Any = importlib.import_module("cutlass.cutlass_dsl.cutlass")
 compiler.cuda_helpers = mock.Mock(wraps=compiler.cuda_helpers, cuda=compiler.cuda_helpers.cuda)
 compiler.cuda_helpers.get_compute_capability_major_minor.return_value = (9, 0)
 compiler.cuda_helpers.get_device_attribute.return_value = SHARED_BYTES
 
-# The planner splits few long rows over the 148 multiprocessors of a B200, which would be two waves here.
+# The planner spreads a small batch of long rows over a B200's 148 SMs, which would take two waves on an H200.
 planner: dict[str, Any] = {}
 with mock.patch.dict(sys.modules, torch=mock.MagicMock()):
     source = inspect.getsource(importlib.import_module("gvr2_topk_host"))
@@ -71,12 +74,12 @@ for shape, is_paged in itertools.product(arguments.indexer, (False, True)):
 prefills = []
 for shape in arguments.prefill + arguments.packed:
     rows, length, k = map(int, shape.split(","))
-    # As `bound_of` in `keys.cuh`.
+    # The maximum segment length, which must match `bound_of` in `keys.cuh`.
     bound = length // PACKED_REQUESTS - 1 if shape in arguments.packed else length
     bucket = planner["_prefill_bucket_for"](bound, k)
     family, name, *numbers = planner["_prefill_get"](rows, k, bound, bucket, compile_ok=True)
     if family == "main":
-        # One block takes a row, which leaves five numbers unused.
+        # Each row is handled by one block, so five scalar arguments are unused.
         sizes = [length, length, k, *numbers[0], 1, *[0] * 5]
         values = ["of.indices", "of.workspace", *sizes, "of.lengths", *numbers[1]]
     else:

@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""torch.topk, for the shapes and distributions that the other programs take, and with the same output.
+"""Benchmarks torch.topk, with the same arguments and output format as the other benchmark programs.
 
     python3 torch_topk.py [--distribution NAME]... [--lengths NAME]... [--contract NAME]... [dtype,segments,length,k]...
 
-The first row, `read-ceiling`, is torch.amax over 1 GiB: how fast keys can be read.
+The first result, `read-ceiling`, times torch.amax over 1 GiB to show how fast the GPU can read keys.
 """
 
 import argparse
@@ -26,7 +26,7 @@ for option in ("--lengths", "--contract", "--options", "--job"):
 parser.add_argument("--dependent-launches", action="store_true")
 arguments = parser.parse_intermixed_args()
 
-# torch has no lengths, dependent launches or fused jobs, and takes seconds to load.
+# torch.topk supports no per-row lengths, dependent launches or fused jobs. Exit before the slow import of torch.
 if arguments.job or arguments.dependent_launches or "full" not in (arguments.lengths or ["full"]):
     sys.exit()
 

@@ -1,8 +1,11 @@
 #!/usr/bin/env python3
-"""vLLM's sampler without FlashInfer, with the numbers of `gpu-bench --job sample`: its Triton filter, then its draw.
+"""Benchmarks vLLM's sampler without FlashInfer: its Triton top-k/top-p filter, followed by Gumbel-max sampling.
 
-The filter overwrites its logits. One division makes the copy and applies the temperature, for which vLLM launches two
-kernels. It takes the arguments of the other programs, and times the shapes behind `--job sample`.
+The script accepts the same arguments as the other benchmark programs, and times the shapes that follow `--job sample`.
+It uses the same temperature and top-p as `gpu-bench --job sample`.
+
+The filter overwrites its input, so each call copies the logits. Here one division both makes the copy and applies the
+temperature, whereas vLLM launches two kernels for these steps.
 """
 
 import argparse
@@ -26,7 +29,7 @@ import triton  # noqa: E402
 
 from lib.torch_rows import microseconds, print_row, torch  # noqa: E402
 
-# What the two files import from the rest of vLLM. Only a drafting model needs `draft_logits_row`.
+# Mock the vLLM modules that `gumbel` and `topk_topp_triton` import. Only a draft model needs `draft_logits_row`.
 rest = mock.MagicMock(triton=triton, tl=triton.language, draft_logits_row=None)
 rest.current_platform.is_rocm.return_value = False
 for name in (
@@ -40,7 +43,10 @@ from lib.topk_topp_triton import apply_top_k_top_p_triton  # noqa: E402
 
 
 def check(logits: torch.Tensor, k: int, kept: torch.Tensor, tokens: torch.Tensor) -> None:
-    """Whether the filter has kept the nucleus of the k best up to rounding, and the tokens are from it."""
+    """Raises unless the filter kept the top-p nucleus of the top k, up to rounding, and each token is in it.
+
+    `kept` holds the filtered logits, and `tokens` the token sampled from each row.
+    """
     best = logits.topk(k).values
     weights = (best.double() / TEMPERATURE).softmax(1)
     least, most = ((weights.cumsum(1) - weights < TOP_P + slack).sum(1) for slack in (-1e-3, 1e-3))

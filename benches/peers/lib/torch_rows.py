@@ -1,4 +1,7 @@
-"""Keys, times and rows for the peers that run on torch. Importing it ends a program that has no GPU."""
+"""Input generation, timing and CSV output for the baselines that run on PyTorch.
+
+If torch or a GPU is unavailable, importing this module prints the reason and exits the program.
+"""
 
 import sys
 from collections.abc import Callable
@@ -13,7 +16,11 @@ except Exception as error:
 
 
 def microseconds(call: Callable[[int], object], rotations: int) -> float:
-    """The median time of a call in 5 to 30 replays of a graph with a call for each input; none begins after 15 ms."""
+    """Returns the median time per call, in microseconds, over 5 to 30 replays of a CUDA graph.
+
+    The graph contains `call(i)` for each `i` in `range(rotations)`, where `i` selects an input. After the fifth replay,
+    timing stops once the replays add up to 15 ms.
+    """
     stream = torch.cuda.Stream()
     with torch.cuda.stream(stream):
         call(0)
@@ -36,7 +43,7 @@ def microseconds(call: Callable[[int], object], rotations: int) -> float:
 
 
 def fill(rows: torch.Tensor, distribution: str) -> None:
-    """Fills the rows of one input."""
+    """Fills the matrix `rows` in place with keys from the named distribution."""
     length = rows.shape[1]
     bits, one, low = (torch.int32, 0x3F800000, 0x1FFFFF) if rows.dtype == torch.float32 else (torch.int16, 0x3F80, 0x1F)
     at = torch.arange(length, device=rows.device)
@@ -85,14 +92,19 @@ def fill(rows: torch.Tensor, distribution: str) -> None:
             levels = torch.randn((rows.shape[0], length // 256 + 1), device=rows.device)
             rows.normal_(std=0.1).add_(levels[:, at // 256])
         case order:
-            # One key from each of `length` equally likely intervals, in their order. In parts, for less memory.
+            # "sorted" or "reversed": sample one key from each of `length` equally likely intervals of the normal
+            # distribution, in order. Processing the rows in chunks limits the temporary memory.
             for part in rows.split(max(1, (1 << 26) // length)):
                 within = torch.rand(part.shape, dtype=torch.float64, device=rows.device).clamp(1e-9, 1 - 1e-9)
                 part.copy_(torch.special.ndtri(((at if order == "sorted" else at.flip(0)) + within) / length))
 
 
 def print_row(name: str, shape: str, distribution: str, measure: Callable[[torch.Tensor, int], float]) -> None:
-    """Prints the time that `measure` gives for the inputs in rotation and k, or why there is none."""
+    """Generates the inputs for one case, and prints its time as a CSV row, or the reason why it was skipped.
+
+    `shape` is "dtype,segments,length,k". `measure(inputs, k)` returns the microseconds per call, where `inputs` stacks
+    2 to 32 input matrices along its first dimension for the calls to rotate through.
+    """
     case = f"{name},{shape},{distribution}"
     try:
         dtype = {"f32": torch.float32, "bf16": torch.bfloat16}[shape.split(",")[0]]

@@ -1,11 +1,16 @@
 """Writes a fixture for `test_stored.py` with the installed package: `write.py FILE.pickle` or `write.py FILE.pt2`.
 
-If the name of a program has the word "results", it is the one that returns the package's named tuples. With "refused"
-it has calls that the functions refuse after commit 11c6332e, so only that can write it. With "checked" it
-has the check of lists that a call on a GPU leaves in a program whose sizes are open. With "ids" its
-draws have ids. With "log_softmax" it returns the result of `log_softmax_topk`.
+A `.pickle` file holds each result type, an `Accumulator` and the public functions. A `.pt2` file holds a `torch.export`
+program, chosen by a word in the file name:
 
-A fixture is named after the commit that wrote it, and is never written again.
+* "results": returns the package's named tuples.
+* "refused": makes calls that the functions reject after commit 11c6332e, so write it with that commit.
+* "checked": contains the checks of list arguments that a GPU call adds to a program with dynamic shapes.
+* "ids": calls `sample` with `ids` and with `id_offset`.
+* "log_softmax": returns the result of `log_softmax_topk`.
+* none of these: calls the operators of the selection, sampling, routing and merging functions.
+
+Each fixture is named after the commit that wrote it, and is never regenerated.
 """
 
 import pickle
@@ -34,13 +39,13 @@ def results():
         "Packed": ct.topk_packed(x[0], 1, offsets=[0, 3]),
         "LogSoftmaxTopK": ct.log_softmax_topk(x, 2, mask=[False, True, False]),
         "Accumulator": accumulator,
-        # A pickled model may hold them.
+        # A pickled model may hold references to the public functions.
         "functions": {name: getattr(ct, name) for name in ct.__all__ if name.islower()},
     }
 
 
 def named_tuples(x):
-    """Every class of results, for a tensor."""
+    """Returns one result of each named tuple type except `LogSoftmaxTopK`, computed from the tensor `x`."""
     import torch
 
     return {
@@ -69,7 +74,7 @@ def refused_since(x):
 
 
 def checked(x):
-    """Such a call makes these checks first. They are called directly, so that the program runs on a CPU."""
+    """Runs the argument checks that precede a GPU call, then `topk`. Calling them directly avoids needing a GPU."""
     from cluster_topk._frameworks import get_framework
     from cluster_topk._functions.ranges import check_filters, check_selection
 
@@ -80,7 +85,7 @@ def checked(x):
 
 
 def program(name):
-    """By default it has every operator."""
+    """Exports the program that the file name `name` selects, as listed in the module docstring."""
     import torch
 
     class Calls(torch.nn.Module):
@@ -125,7 +130,7 @@ def program(name):
     else:
         exported = torch.export.export(Results() if "results" in name or "refused" in name else Calls(), arguments)
     for node in exported.graph.nodes:
-        node.meta.pop("stack_trace", None)  # it has the paths of the machine
+        node.meta.pop("stack_trace", None)  # it contains local file paths
     return exported
 
 
