@@ -184,7 +184,7 @@ def test_docstrings():
     for name in cluster_topk.__all__:
         documented = getattr(cluster_topk, name)
         runner.run(doctest.DocTestParser().get_doctest(documented.__doc__, {name: documented}, name, None, 0))
-    assert tuple(runner.summarize()) == (0, 54)
+    assert tuple(runner.summarize()) == (0, 56)
 
 
 def test_a_text_of_numpy_is_no_number():

@@ -240,6 +240,8 @@ def remaining_kernel_checks() -> Round:
         *(TopKCheck(family, "float32", [shape], has_ties=False, has_options=False) for family, shape in SORT_CALLS),
         *(TopKCheck(family, "float32", SHAPES, has_ties=True, has_options=True) for family in _FAMILIES_FOR_OPTIONS),
         TopKCheck("sampled-cooperative", "float32", SHAPES, has_ties=True, has_options=False, by_magnitude=True),
+        # The column kernel is no family, so it cannot be forced. It takes short masked rows with a small k.
+        TopKCheck(None, "float32", [(8, 200, 3)], has_ties=True, has_options=True),
         *servers.streamed_row_checks(),
         *merge_sparsify_and_mask_checks(),
     ]
