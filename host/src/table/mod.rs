@@ -6,6 +6,7 @@ mod pages;
 
 use crate::args::IntView;
 use crate::memory::HostMemory;
+#[cfg_attr(not(feature = "gpu"), allow(unreachable_pub, reason = "only the module `gpu` exports it"))]
 pub use booleans::BooleanRows;
 pub(crate) use mask::{DeclaredLengths, MaskLengthMismatch, MaskLengthRange};
 pub use mask::{Mask, MaskWord};
