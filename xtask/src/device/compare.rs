@@ -29,7 +29,7 @@ pub(crate) fn compare(before: &Path, arch: &str) -> Result<()> {
     for file in
         fs::read_dir(before.join("modules")).with_context(|| format!("no modules in {}", before.display()))?
     {
-        old.extend(kernels(&super::numbering::decode_relative(&String::from_utf8(zstd::decode_all(
+        old.extend(kernels(&super::numbering::absolute(&String::from_utf8(zstd::decode_all(
             fs::File::open(file?.path())?,
         )?)?))?);
     }

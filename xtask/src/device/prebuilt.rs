@@ -71,12 +71,8 @@ fn texts(manifest: &Manifest) -> Result<BTreeMap<String, Vec<u8>>> {
     let text = |module: &super::manifest::Module| {
         let ptx =
             fs::read_to_string(module.path()).with_context(|| format!("no {}", module.path().display()))?;
-        let stored = numbering::encode_relative(&ptx);
-        ensure!(
-            numbering::decode_relative(&stored) == ptx,
-            "{} has a name that cannot be stored",
-            module.name
-        );
+        let stored = numbering::relative(&ptx);
+        ensure!(numbering::absolute(&stored) == ptx, "{} has a name that cannot be stored", module.name);
         Ok((format!("{}.zst", module.name), stored.into_bytes()))
     };
     manifest.modules.par_iter().map(text).collect()
@@ -146,7 +142,7 @@ pub(crate) fn unpack(manifest: &Manifest) -> Result<bool> {
         let Some(text) = texts.get(&format!("{}.zst", module.name)) else { return Ok(false) };
         let path = module.path();
         fs::create_dir_all(path.with_file_name(""))?;
-        fs::write(path, numbering::decode_relative(str::from_utf8(text)?))?;
+        fs::write(path, numbering::absolute(str::from_utf8(text)?))?;
     }
     Ok(true)
 }

@@ -53,7 +53,7 @@ pub(in crate::gpu) fn module_ptx(name: &str) -> Result<String, Error> {
     }
     let module = MODULES.iter().find(|module| module.name == name).ok_or(DEVICE_CODE_MISSING)?;
     let ptx = String::from_utf8(decompress_zstd(module.compressed)?).map_err(|_| DEVICE_CODE_MISSING)?;
-    Ok(numbering::decode_relative(&ptx))
+    Ok(numbering::absolute(&ptx))
 }
 
 impl Cubin {

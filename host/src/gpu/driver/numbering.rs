@@ -18,7 +18,7 @@ const NEAR_DISTANCE: i64 = 32;
 
 /// Returns `ptx` with its register and label numbers encoded as differences.
 #[allow(dead_code, reason = "the library only decodes")]
-pub(crate) fn encode_relative(ptx: &str) -> String {
+pub(crate) fn relative(ptx: &str) -> String {
     rewrite_numbers(ptx, |rest, recent, out| {
         let (number, rest) = parse_integer_prefix(rest).filter(|_| !rest.starts_with('-'))?;
         let nearest = (0..recent.len()).min_by_key(|&i| (number - recent[i]).abs())?;
@@ -27,8 +27,8 @@ pub(crate) fn encode_relative(ptx: &str) -> String {
     })
 }
 
-/// Restores the PTX that [`encode_relative`] encoded as `text`.
-pub(crate) fn decode_relative(text: &str) -> String {
+/// Restores the PTX that [`relative`] encoded as `text`.
+pub(crate) fn absolute(text: &str) -> String {
     rewrite_numbers(text, |rest, recent, out| {
         let nearest = usize::from(rest.bytes().next()?.checked_sub(b'A')?);
         let base = recent.get(nearest)?;
@@ -98,6 +98,6 @@ mod tests {
             ".reg .b32 %r<900>; add %r500, %r7, %r499; @%p3 bra $L_12; mov %r8, %tid.x; mov %rd8, %clock64;";
         let encoded = ".reg .b32 %r<900>; add %rA500, %rB7, %rB-1; @%pA3 bra $L_A12; \
                       mov %rB1, %tid.x; mov %rdA8, %clockA64;";
-        assert_eq!((encode_relative(ptx).as_str(), decode_relative(encoded).as_str()), (encoded, ptx));
+        assert_eq!((relative(ptx).as_str(), absolute(encoded).as_str()), (encoded, ptx));
     }
 }
