@@ -267,8 +267,10 @@ fn payloads_and_pitches_are_judged_and_timed() {
 fn a_mask_of_one_length_is_timed_at_others() {
     let (gpu, bits) = (gpu(), cluster_topk::MaskBits::except(200, [0]).unwrap());
     let (call, words) = (Call::new(&gpu), gpu.stream().clone_htod(bits.words()).unwrap());
-    let mut best = gpu.stream().alloc_zeros::<u32>(ROWS * 4).unwrap();
-    let request = max_indices(Segments::rows(&call.keys, ROWS, 200), 4, &mut best).mask(bits.mask_in(&words));
+    // A smaller k would use the column kernel, which is not tuned.
+    let k = 5;
+    let mut best = gpu.stream().alloc_zeros::<u32>(ROWS * k).unwrap();
+    let request = max_indices(Segments::rows(&call.keys, ROWS, 200), k, &mut best).mask(bits.mask_in(&words));
     let report = request.tune(&Env::gpu(gpu.clone())).unwrap();
     assert!(report.contenders().count() > 1 && !report.to_string().contains("not timed"), "{report}");
 }
