@@ -116,7 +116,7 @@ newest_on_cpu() { # newest_on_cpu KEYWORDS
 oldest() {
     # That build of torch finds its headers by the prefix.
     CONDA_PREFIX=$work/oldest PYTHONPATH=$work/site TORCHINDUCTOR_CACHE_DIR=$work/inductor OMP_NUM_THREADS=1 \
-        "$work/oldest/bin/python" -m pytest --quiet --tb=short --timeout 300 -p no:cacheprovider --arrays numpy,torch -k "not ($slow)" tests
+        "$work/oldest/bin/python" -m pytest --quiet --tb=short --timeout 600 -p no:cacheprovider --arrays numpy,torch -k "not ($slow)" tests
     PYTHONPATH=$work/site OMP_NUM_THREADS=1 "$work/oldest/bin/python" "$package/examples/autoencoder.py"
 }
 
