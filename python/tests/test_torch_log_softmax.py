@@ -164,6 +164,13 @@ def test_gradients_of_large_logits_and_tiny_temperatures(kind, way):
     assert_near(derivatives([100, 100], 1e-37, 0), kind.put([0.5e37, -0.5e37]))
 
 
+@pytest.fixture
+def with_subnormals():
+    """Stops the flushing of subnormal numbers, which any library that torch 2.5's Inductor has loaded turns on."""
+    torch.set_flush_denormal(False)
+
+
+@pytest.mark.usefixtures("with_subnormals")
 @pytest.mark.parametrize("way", JACOBIANS)
 def test_gradients_of_logits_whose_difference_overflows(kind, way):
     x = kind.put([[3e38, -3e38], [2e38, -3e38], [3e38, -3e38]], "float32")
@@ -184,6 +191,7 @@ def test_arguments_from_inference_mode(kind, way):
         assert_near(JACOBIANS[way](lambda x, call=call: flat(call(x)))(x), expected)
 
 
+@pytest.mark.usefixtures("with_subnormals")
 def test_the_gradient_of_subnormal_logits_at_a_subnormal_temperature(kind):
     x, tiny = kind.put([2.0**-149, 0], "float32").requires_grad_(), 2.0**-149
     log_sum_exp = log_softmax_topk(x, 1, temperature=tiny).log_sum_exps
