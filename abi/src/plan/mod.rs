@@ -107,7 +107,7 @@ pub use cost::{Costs, LaunchWork, MixedLengthFactors, Model, Term};
 pub use device::{ActiveClusters, DeviceLimits, SMEM_RESERVED_PER_BLOCK};
 pub use estimate::Estimate;
 pub use exclusion::ServingExclusion;
-pub use family::{TILES, TileSpec, plan_cluster_radix};
+pub use family::{TILES, TileSpec, plan_cluster_radix, portable_radix_kernel};
 pub use launch::{KernelName, LaunchShape, RadixPlan, SelectionLaunch};
 pub use planner::{Planner, ServingMode};
 pub use problem::{AuxiliaryLaunches, CallFlags, LoadMethod, Problem, ProblemSize};

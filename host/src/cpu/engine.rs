@@ -41,6 +41,12 @@ impl Cpu {
         total_keys >= MIN_KEYS_PER_TASK && self.threads() > 1
     }
 
+    /// Returns the number of tasks into which to divide parallel work. Each thread gets several, which
+    /// balances the load when some tasks take longer than others.
+    pub(crate) fn task_count(&self) -> usize {
+        4 * self.threads()
+    }
+
     /// Calls `work(first_index, part)` for parts that together cover `elements`.
     ///
     /// `total_keys` is the number of keys that all of this work processes. If it justifies several threads,

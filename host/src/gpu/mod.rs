@@ -43,8 +43,7 @@ use crate::error::{ArgumentName, Error};
 use crate::key::Key;
 use crate::plan::KernelCode;
 use cluster_topk_abi::arch::ComputeCapability;
-use cluster_topk_abi::kernel_for;
-use cluster_topk_abi::plan::{Planner, Variant};
+use cluster_topk_abi::plan::{Planner, Variant, portable_radix_kernel};
 use cudarc::driver::sys::CUresult;
 use cudarc::driver::{CudaContext, CudaStream, DriverError};
 use driver::embedded;
@@ -304,8 +303,7 @@ impl Gpu {
         self.kernel_cache.load_all(width, has_clusters)?;
         if has_clusters && self.planner.policy.sizing == ClusterSizing::Portable {
             // No module lists this kernel, because its PTX is derived from another kernel's.
-            let kernel = kernel_for!(width, "radix_resident", "_portable");
-            self.kernel_cache.get_or_load(kernel, self.uses_dependent_launch)?;
+            self.kernel_cache.get_or_load(portable_radix_kernel(width), self.uses_dependent_launch)?;
         }
         Ok(())
     }

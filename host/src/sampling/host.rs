@@ -110,8 +110,7 @@ impl<'i, K: Logit> Sampling<'i, '_, K, HostMemory> {
             top_tokens.estimate_logits_read(&settings, length)
         };
         let cpu = engine.cpu_engine();
-        // Four tasks per thread balance the load when some rows take longer than others.
-        let rows_per_task = rows.div_ceil(4 * cpu.threads());
+        let rows_per_task = rows.div_ceil(cpu.task_count());
         let mut results = try_filled_vec(SampledToken::NONE, rows)?;
         let first_error = OnceLock::new();
         cpu.for_each_part(&mut results, logits_read, rows_per_task, |first_row, results| {

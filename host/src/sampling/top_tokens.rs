@@ -95,8 +95,7 @@ impl<K: Logit> TopTokens<K> {
         // runs, so the selection's arguments must be validated here.
         HostShape::resolve(&self.selection_call(input.shorten_lifetime()))?;
         let (cpu, rows) = (engine.cpu_engine(), self.counts.len());
-        // Four tasks per thread balance the load when some rows take longer than others.
-        let rows_per_task = rows.div_ceil(4 * cpu.threads());
+        let rows_per_task = rows.div_ceil(cpu.task_count());
         cpu.for_each_part(&mut self.tokens, (rows * length) as u64, rows_per_task, |first_row, tokens| {
             for (row, token) in (first_row..).zip(tokens) {
                 *token = input.row(row, length).best_token().map_or(-1, |token| token as i32);

@@ -37,7 +37,7 @@ impl<T: RankBits> ColumnItems<'_, T> {
         let out = &mut out[..output_len];
         let tiles_per_matrix = inner.div_ceil(COLUMNS_PER_TILE);
         let tile_count = rows / inner * tiles_per_matrix;
-        let tiles_per_task = tile_count.div_ceil(4 * cpu.threads());
+        let tiles_per_task = tile_count.div_ceil(cpu.task_count());
         if tiles_per_matrix == 1 {
             let tile_len = length * inner;
             cpu.for_each_part(out, output_len as u64, tiles_per_task * tile_len, |first, out| {

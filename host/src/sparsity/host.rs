@@ -145,7 +145,7 @@ fn scatter<T: Key>(
 ) -> Result<(), Error> {
     let SparsifyShape { rows, length, max_items, pitch, output_len, .. } = shape;
     let mut out_rows = try_collect_vec(out[..output_len].chunks_mut(pitch.max(1)).take(rows))?;
-    let rows_per_task = rows.div_ceil(4 * cpu.threads());
+    let rows_per_task = rows.div_ceil(cpu.task_count());
     cpu.for_each_part(&mut out_rows, (rows * length) as u64, rows_per_task, |first_row, out_rows| {
         for (row, out) in (first_row..).zip(out_rows) {
             out[..length].fill(T::zeroed());

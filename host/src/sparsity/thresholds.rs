@@ -189,7 +189,7 @@ impl<K: Key> Sparsifying<'_, '_, K, HostMemory> {
         let mut kth_buffers = KthKeyBuffers::new(shape.rows)?;
         engine.run(kth_buffers.attach_to_call(self.selection_call(shape)), spec)?;
         let total_keys = (shape.rows * shape.length) as u64;
-        let rows_per_task = shape.rows.div_ceil(4 * cpu.threads());
+        let rows_per_task = shape.rows.div_ceil(cpu.task_count());
         cpu.for_each_part(&mut cutoffs, total_keys, rows_per_task, |first_row, cutoffs| {
             for (row, cutoff) in
                 (first_row..).zip(cutoffs).filter(|&(row, _)| kth_buffers.tie_counts[row] > 0)
@@ -221,7 +221,7 @@ fn for_each_piece<T: Send>(
     let mut pieces = Vec::new();
     try_reserve(&mut pieces, rows.len() * pieces_per_row)?;
     pieces.extend(rows.flat_map(|row| row[..length].chunks_mut(KEYS_PER_PIECE)));
-    let pieces_per_task = pieces.len().div_ceil(4 * cpu.threads());
+    let pieces_per_task = pieces.len().div_ceil(cpu.task_count());
     cpu.for_each_part(&mut pieces, output_len as u64, pieces_per_task, |first_piece, pieces| {
         for (i, piece) in (first_piece..).zip(pieces) {
             write(i / pieces_per_row, i % pieces_per_row * KEYS_PER_PIECE, piece);

@@ -24,7 +24,7 @@ mod subwarp;
 mod tiles;
 mod warp;
 
-pub use cluster_radix::plan_cluster_radix;
+pub use cluster_radix::{plan_cluster_radix, portable_radix_kernel};
 pub(super) use serving::split_off_short_rows;
 pub use tiles::{TILES, TileSpec};
 

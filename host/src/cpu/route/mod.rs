@@ -109,10 +109,9 @@ fn route_with_selector(
 
     let tokens_per_part = match cpu.threads() {
         1 => tokens,
-        // Each part allocates its own tiles, so use only about four parts per thread, to keep the threads
-        // busy.
-        threads => (MIN_KEYS_PER_TASK as usize / expert_count)
-            .max(routed_tokens / (4 * threads))
+        // Each part allocates its own tiles, so use only as many parts as it takes to keep the threads busy.
+        _ => (MIN_KEYS_PER_TASK as usize / expert_count)
+            .max(routed_tokens / cpu.task_count())
             .next_multiple_of(tokens_per_tile(shape)),
     };
     let output_len = routed_tokens.checked_sub(1).map_or(0, |last_token| last_token * output_pitch + k);

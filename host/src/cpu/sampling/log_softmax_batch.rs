@@ -9,7 +9,7 @@
 //! that is not inlined.
 
 use super::log_softmax::softmax_for;
-use super::{HostLogitRow, LOGITS_PER_BLOCK};
+use super::{HostLogitRow, LOGITS_PER_BLOCK, borrow_as_f32};
 use crate::cpu::runtime::simd::{Simd, SimdOp, dispatch};
 use crate::logit::{Logit, convert_logits_to_f32};
 use crate::payload::Index;
@@ -115,8 +115,8 @@ fn read_logit_or_pad<K: Logit, I: Index>(row: HostLogitRow<'_, K>, token: &mut I
 /// Returns `logits` as `f32`. If they need converting, they are stored in the equally long `buffer`.
 #[inline(always)]
 fn as_f32<'b, K: Logit>(logits: &'b [K], buffer: &'b mut [f32]) -> &'b [f32] {
-    if size_of::<K>() == size_of::<f32>() {
-        return bytemuck::cast_slice(logits);
+    if let Some(floats) = borrow_as_f32(logits) {
+        return floats;
     }
     convert_logits_to_f32(bytemuck::cast_slice(logits), K::TYPE, buffer);
     buffer

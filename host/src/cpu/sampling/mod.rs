@@ -29,6 +29,12 @@ use cluster_topk_abi::sampling::{FilterRule, SamplingRule, WideSum};
 /// each block starts at a word of the mask.
 const LOGITS_PER_BLOCK: usize = 512;
 
+/// Returns `logits` as `f32` if they already have that type.
+#[inline(always)]
+fn borrow_as_f32<K: Logit>(logits: &[K]) -> Option<&[f32]> {
+    (size_of::<K>() == size_of::<f32>()).then(|| bytemuck::cast_slice(logits))
+}
+
 /// A view of one row of logits in host memory.
 #[derive(Clone, Copy)]
 pub(crate) struct HostLogitRow<'a, K> {
@@ -57,8 +63,8 @@ impl<K: Logit> HostLogitRow<'_, K> {
     /// Returns the whole row as a slice if it is contiguous, unmasked, and already of type `f32`.
     #[inline(always)]
     fn as_f32_slice(&self) -> Option<&[f32]> {
-        let is_plain = size_of::<K>() == size_of::<f32>() && self.stride == 1 && self.mask.is_none();
-        is_plain.then(|| bytemuck::cast_slice(&self.elements[..self.length]))
+        let is_plain = self.stride == 1 && self.mask.is_none();
+        if is_plain { borrow_as_f32(&self.elements[..self.length]) } else { None }
     }
 
     /// Returns the logits of the block that begins at token `first`, with −∞ for the tokens that the mask

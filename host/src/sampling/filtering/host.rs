@@ -89,8 +89,7 @@ impl<K: Logit> Filtering<'_, '_, K, HostMemory> {
         let mut out_rows =
             try_collect_vec(self.out[..output_len].chunks_mut(pitch).map(|out| &mut out[..length]))?;
         let cpu = engine.cpu_engine();
-        // Four tasks per thread balance the load when some rows take longer than others.
-        let rows_per_task = rows.div_ceil(4 * cpu.threads());
+        let rows_per_task = rows.div_ceil(cpu.task_count());
         cpu.for_each_part(&mut out_rows, (rows * length) as u64, rows_per_task, |first_row, out_rows| {
             for (row, out) in (first_row..).zip(out_rows) {
                 let (rule, cutoff) = cutoffs[row];
@@ -146,8 +145,7 @@ impl<K: Logit> Filtering<'_, '_, K, HostMemory> {
         };
         let mut cutoffs = try_collect_vec(settings.iter().enumerate().map(initial_entry))?;
         let cpu = engine.cpu_engine();
-        // Four tasks per thread balance the load when some rows take longer than others.
-        let rows_per_task = rows.div_ceil(4 * cpu.threads());
+        let rows_per_task = rows.div_ceil(cpu.task_count());
         let first_error = OnceLock::new();
         cpu.for_each_part(&mut cutoffs, (rows * length) as u64, rows_per_task, |first_row, cutoffs| {
             // The search's buffers are allocated on first use, and reused for the task's later rows.

@@ -60,7 +60,7 @@ impl<K: Logit, I: Index> LogSoftmaxTopK<'_, '_, K, I, HostMemory> {
         let cpu = engine.cpu_engine();
         // A single thread takes all rows at once, so that even a few short rows can be processed together as
         // one batch.
-        let task_count = if cpu.is_parallel_for((rows * length) as u64) { 4 * cpu.threads() } else { 1 };
+        let task_count = if cpu.is_parallel_for((rows * length) as u64) { cpu.task_count() } else { 1 };
         let rows_per_task = rows.div_ceil(task_count).max(1);
         // Allocate first, because nothing may fail after the selection has written the caller's indices.
         let mut tasks = Vec::new();

@@ -43,10 +43,11 @@ mod work;
 
 pub(super) use work::{cost_bound, work};
 
+use crate::key_order::KeyWidth;
 use crate::layout::TileGeometry;
 use crate::params::LaunchParams;
 use crate::plan::device::DeviceLimits;
-use crate::plan::launch::{LaunchShape, RadixPlan, SelectionLaunch};
+use crate::plan::launch::{KernelName, LaunchShape, RadixPlan, SelectionLaunch};
 use crate::plan::planner::Planner;
 use crate::plan::problem::Problem;
 use crate::plan::report::PlanError;
@@ -111,6 +112,11 @@ pub(super) fn may_have_width(width: u32, policy: &ClusterPolicy, problem: &Probl
     policy.sizing == ClusterSizing::Portable || u64::from(width) <= max_chunks.next_power_of_two()
 }
 
+/// Returns the kernel that runs under [`ClusterSizing::Portable`].
+pub const fn portable_radix_kernel(key_width: KeyWidth) -> KernelName {
+    kernel_for!(key_width, "radix_resident", "_portable")
+}
+
 pub(super) fn launch(variant: Variant, planner: &Planner, problem: &Problem) -> Option<SelectionLaunch> {
     if !planner.capability.cluster_capable() {
         return None;
@@ -151,7 +157,7 @@ impl Planner {
             return Err(PlanError::NothingLaunchable);
         }
         let kernel = match plan {
-            _ if is_portable => kernel_for!(problem.key_width, "radix_resident", "_portable"),
+            _ if is_portable => portable_radix_kernel(problem.key_width),
             RadixPlan { uses_large_k_kernel: true, .. } => kernel_for!(problem.key_width, "radix_large_k"),
             RadixPlan { is_streaming: true, .. } => kernel_for!(problem.key_width, "radix_ring"),
             _ => kernel_for!(problem.key_width, "radix_resident"),
