@@ -61,25 +61,38 @@ impl Columns {
     /// mask. The kernel multiplies it as a signed 32-bit number.
     pub const MAX_STRIDE_BYTES: u64 = i32::MAX as u64;
 
-    /// Returns whether the column kernel is faster than the kernels that the planner would choose.
-    ///
-    /// Each thread keeps a sorted list of its best items, and the work per key grows with the length of that
-    /// list. If the lists are long and the keys have 32 or 64 bits, the kernel therefore wins mainly in two
-    /// cases. With many segments, few threads share each segment, so few lists have to be merged. With many
-    /// keys, the copy into rows that the other kernels need would cost more.
-    pub const fn is_faster(self, has_mask: bool) -> bool {
-        let key_bytes = self.key_width.bytes();
+    /// Returns whether the column kernel is faster than the kernels that the planner would choose, on a GPU
+    /// with `sm_count` SMs. If it is, then it is also faster with fewer SMs.
+    pub const fn is_faster(self, has_mask: bool, sm_count: u32) -> bool {
         if self.adjacent > 1 {
-            let total_keys = self.count as u64 * self.len as u64;
-            return self.has_short_lists() || key_bytes <= 2 || self.count >= 256 || total_keys >= 1 << 23;
+            return self.is_faster_than_transposing(sm_count);
         }
         // The segments are ordinary rows. The sorting network kernel is faster on short rows, but takes
         // neither masks nor 64-bit keys.
-        match (has_mask, key_bytes == 8) {
+        match (has_mask, self.key_width.bytes() == 8) {
             (false, false) => false,
             _ if !self.has_short_lists() => self.len <= 48 && self.count >= 8192,
             (true, _) => self.len <= Self::MAX_ROW_LEN,
             (false, true) => self.len <= 64,
+        }
+    }
+
+    /// Returns whether the column kernel is faster than copying the segments into rows and selecting from
+    /// those.
+    ///
+    /// Inserting keys and merging lists both cost more if a list takes more registers. An item with a key of
+    /// up to 16 bits takes one register, and wider keys need two or three. Long lists of wide keys therefore
+    /// win only in two cases. With many segments per SM, few threads share each segment, so few lists have to
+    /// be merged. With many keys per SM, the saved copy outweighs the merging.
+    const fn is_faster_than_transposing(self, sm_count: u32) -> bool {
+        let segments_per_sm = self.count / sm_count;
+        let keys_per_sm = self.count as u64 * self.len as u64 / sm_count as u64;
+        match (self.list_len(), self.key_width) {
+            (..=4, _) | (_, KeyWidth::W8 | KeyWidth::W16) => true,
+            (8, _) => segments_per_sm >= 4 || keys_per_sm >= 60_000,
+            (_, KeyWidth::W32) => segments_per_sm >= 60 || keys_per_sm >= 120_000,
+            // These lists are slower per key than the other kernels, unless the rows are very short.
+            (_, KeyWidth::W64) => segments_per_sm >= 60 && self.len <= 64,
         }
     }
 

@@ -173,6 +173,12 @@ proptest! {
         }
     }
 
+    /// JAX relies on this, because it sizes a call's workspace before it knows the GPU.
+    #[test]
+    fn a_call_that_is_faster_is_so_with_fewer_sms(columns in any_columns(), sm_count in 2..=256u32, has_mask: bool) {
+        prop_assert!(!columns.is_faster(has_mask, sm_count) || columns.is_faster(has_mask, sm_count - 1));
+    }
+
     #[test]
     fn plans_meet_the_conditions_of_the_kernel(columns in any_columns(), sm_count in 1..=200u32) {
         let Columns { key_width, count, len, .. } = columns;
@@ -198,5 +204,29 @@ fn a_few_long_columns_fill_the_gpu() {
         let plan =
             Columns { key_width, count: 15, adjacent: 5, len: 1 << 21, items: 2 }.plan(sm_count).unwrap();
         assert!(plan.shape(ColumnPass::Parts).blocks >= 2 * sm_count, "{plan:?}");
+    }
+}
+
+/// The expected values say which path was faster for an H200.
+#[test]
+fn long_lists_of_wide_keys_need_many_columns_or_many_keys() {
+    use KeyWidth::{W16, W32, W64};
+    for (key_width, [count, len, items], is_faster) in [
+        (W16, [256, 4096, 16], true),
+        (W32, [256, 4096, 8], false),
+        (W32, [1024, 2048, 8], true),
+        (W32, [16, 1 << 19, 8], true),
+        (W32, [256, 4096, 16], false),
+        (W32, [512, 4096, 16], false),
+        (W32, [16, 1 << 19, 16], false),
+        (W32, [8192, 1024, 16], true),
+        (W64, [256, 4096, 8], false),
+        (W64, [4096, 1024, 8], true),
+        (W64, [16, 1 << 19, 16], false),
+        (W64, [8192, 256, 16], false),
+        (W64, [8192, 64, 16], true),
+    ] {
+        let columns = Columns { key_width, count, adjacent: 16, len, items };
+        assert_eq!(columns.is_faster(false, 132), is_faster, "{columns:?}");
     }
 }

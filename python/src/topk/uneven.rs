@@ -7,6 +7,7 @@
 use super::rows::{RowLayout, outer_length_inner};
 use crate::array::{Dims, StridedView};
 use crate::dtype;
+use crate::xla::MAX_SM_COUNT;
 use cluster_topk_abi::params::ColumnParams;
 use cluster_topk_abi::plan::Columns;
 use std::cmp::Reverse;
@@ -224,7 +225,7 @@ impl UnevenRows {
     }
 
     /// Returns a call along an axis of the underlying array, if `x` only permutes the dimensions of a contiguous
-    /// array and that call uses the column kernel.
+    /// array and that call uses the column kernel on every GPU.
     fn as_columns(&self, x: StridedView<'_>, call: UnevenCall) -> Option<(RowLayout, UnevenStrategy)> {
         let mut dims_in_memory_order = Dims::from_iter(0..x.shape.len());
         dims_in_memory_order.sort_by_key(|&dim| Reverse(x.strides[dim]));
@@ -236,8 +237,9 @@ impl UnevenRows {
             len: self.length.try_into().ok()?,
             items: call.k.try_into().ok()?,
         };
-        let uses_kernel =
-            columns.items <= ColumnParams::MAX_K && columns.is_faster(false) && !call.has_row_results;
+        let uses_kernel = columns.items <= ColumnParams::MAX_K
+            && columns.is_faster(false, MAX_SM_COUNT)
+            && !call.has_row_results;
         if !is_permutation || !uses_kernel || result_copy_cost(self.row_count, call.k) > self.copy_cost() {
             return None;
         }

@@ -21,7 +21,7 @@ mod frame;
 mod handlers;
 mod workspace;
 
-pub(crate) use workspace::{xla_column_workspace_bytes, xla_workspace_bytes};
+pub(crate) use workspace::{MAX_SM_COUNT, xla_column_workspace_bytes, xla_workspace_bytes};
 
 use crate::error::panic_message;
 use abi::{Handler, Status, XLA_FFI_CallFrame, XLA_FFI_Error_Code_INTERNAL};

@@ -13,7 +13,7 @@ use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
 
 /// The number of SMs that the workspace is sized for. On a larger GPU, a call uses only this many.
-pub(super) const MAX_SM_COUNT: u32 = 256;
+pub(crate) const MAX_SM_COUNT: u32 = 256;
 
 /// Returns a workspace size in bytes that is sufficient for the call on every GPU.
 ///
@@ -43,7 +43,7 @@ pub(crate) fn xla_workspace_bytes(dtype: &str, rows: u64, length: u64, k: u64) -
 /// Returns a workspace size in bytes that is sufficient on every GPU to select `k` items along the middle
 /// axis of an array of this `shape`.
 ///
-/// Returns `None` if the call would not use the column kernel, which reads such an axis in place. The caller
+/// Returns `None` unless every GPU would use the column kernel, which reads such an axis in place. The caller
 /// then has XLA transpose the operand, because XLA can fuse that copy with other operations.
 #[pyfunction]
 pub(crate) fn xla_column_workspace_bytes(dtype: &str, shape: [u64; 3], k: u32) -> PyResult<Option<u64>> {
@@ -57,7 +57,7 @@ pub(crate) fn xla_column_workspace_bytes(dtype: &str, shape: [u64; 3], k: u32) -
     let (count, adjacent) = (outer.wrapping_mul(inner) as u32, inner as u32);
     let columns = Columns { key_width, count, adjacent, len: length as u32, items: k };
     let has_mask = false;
-    if !is_supported || !columns.is_faster(has_mask) {
+    if !is_supported || !columns.is_faster(has_mask, MAX_SM_COUNT) {
         return Ok(None);
     }
     // Take the maximum over every number of SMs that a call may use.

@@ -27,7 +27,7 @@ pub(super) fn plan_columns(call: &DeviceCall, shape: &DeviceShape, sm_count: u32
     // only have to copy them.
     let only_copies_rows =
         columns.adjacent == 1 && columns.items == columns.len && !has_mask && !call.contract.is_sorted();
-    if only_copies_rows || !columns.is_faster(has_mask) {
+    if only_copies_rows || !columns.is_faster(has_mask, sm_count) {
         return None;
     }
     columns.plan(sm_count)

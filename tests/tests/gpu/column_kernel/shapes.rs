@@ -4,7 +4,6 @@ use super::cases::{
     ORDERS, Sharing, along_axis, check, check_shared, mask_with_rows, on_one_sm, with_form,
     with_random_options,
 };
-use crate::device::Device;
 use crate::harness::Tests;
 use cluster_topk::Gpu;
 use cluster_topk_tests::generators::{Case, Distribution, deferred_sizes, keys, log_uniform, pick, rng};
@@ -35,7 +34,8 @@ pub(super) fn add(tests: &mut Tests) {
     tests.add("small::column_kernel_on_many_short_rows", |device| many_short_rows(&device.runner)).long();
     tests.add("small::column_kernel_on_ragged_rows", |device| ragged_rows(&device.runner));
     tests.add("small::column_kernel_with_ties_across_parts", |device| ties_across_parts(&device.runner));
-    tests.add("small::column_kernel_splits_narrow_keys", |device| long_lists_in_parts(&device.runner));
+    tests.add("small::column_kernel_splits_narrow_keys", |device| narrow_keys_in_parts(&device.runner));
+    tests.add("small::column_kernel_splits_wide_keys", |device| wide_keys_in_parts(&device.runner));
     tests.add("small::column_kernel_beyond_16_bit_positions", |device| {
         // Two parts would be enough to fill the SM.
         beyond_16_bit_positions(&device.runner, [1, 2 * 65_536 + 9, 2]);
@@ -48,11 +48,6 @@ pub(super) fn add(tests: &mut Tests) {
             }
         })
         .long();
-    tests
-        .add_on_emulated("columns::wide_keys_with_long_lists_in_parts", &[("EMULATED_GPU", "H200")], || {
-            wide_keys_with_long_lists_in_parts(Device::get().unwrap().runner.gpu());
-        })
-        .long();
     tests.add("sanitized::column_kernel", |device| random_cases(device.runner.gpu(), 0..6));
     tests
         .add("small::column_kernel_on_random_cases", |device| random_cases(device.runner.gpu(), 6..100))
@@ -63,7 +58,7 @@ pub(super) fn add(tests: &mut Tests) {
 /// Runs all five kernels for the width of `K`, with one thread per column and with several.
 pub(crate) fn every_list_length<K: TestKey>(runner: &GpuRunner) {
     for k in [1, 2, 3, 5, 16] {
-        // A list of more than four wide keys needs at least 256 columns.
+        // A list of more than four wide keys needs many columns.
         let shapes = [(Sharing::OneThread, [1, 19, 515]), (Sharing::SeveralThreads, [1, 35, 256])];
         for (seed, (sharing, shape)) in (2 * k..).zip(shapes) {
             check_shared(runner, sharing, &with_random_options(along_axis::<K>(seed, shape, k as usize)));
@@ -214,8 +209,8 @@ fn ties_across_parts(runner: &GpuRunner) {
     }
 }
 
-/// Only narrow keys get lists of more than four items when there are few columns.
-fn long_lists_in_parts(runner: &GpuRunner) {
+/// Narrow keys get lists of more than four items for any number of columns.
+fn narrow_keys_in_parts(runner: &GpuRunner) {
     for (seed, k) in (0..).zip([6, 16]) {
         let shape = Sharing::SeveralBlocks.shape();
         check_shared(runner, Sharing::SeveralBlocks, &with_random_options(along_axis::<u8>(seed, shape, k)));
@@ -223,11 +218,12 @@ fn long_lists_in_parts(runner: &GpuRunner) {
     }
 }
 
-fn wide_keys_with_long_lists_in_parts(gpu: &Gpu) {
-    let shape = [1, 4200, 256];
-    let runner = || GpuRunner::on(gpu.clone());
-    assert!(check(runner(), &with_random_options(along_axis::<f32>(0, shape, 16))).workspace_bytes > 0);
-    assert!(check(runner(), &with_random_options(along_axis::<f64>(1, shape, 7))).workspace_bytes > 0);
+/// Wide keys get lists of 8 items from 4 columns per SM, and lists of 16 items from 120,000 keys per SM.
+fn wide_keys_in_parts(runner: &GpuRunner) {
+    let sharing = Sharing::SeveralBlocks;
+    check_shared(runner, sharing, &with_random_options(along_axis::<f32>(0, [1, 40_001, 3], 16)));
+    check_shared(runner, sharing, &with_random_options(along_axis::<f64>(1, [1, 5601, 5], 7)));
+    check_shared(runner, sharing, &with_random_options(along_axis::<i32>(2, [1, 5601, 5], 8)));
 }
 
 /// A narrow key shares a register with a 16-bit position. The best keys are at both ends of each column, so
@@ -252,6 +248,7 @@ fn large_arrays(gpu: &Gpu) {
         check(GpuRunner::on(gpu.clone()), &case);
     }
     large_array::<bf16>(gpu, 0, [1, 1 << 21, 5], 2);
-    large_array::<f32>(gpu, 1, [1, 13_979, 700], 16);
+    // With more SMs, these would be too few keys for such long lists.
+    large_array::<f32>(&gpu.clone().with_max_multiprocessors(80).unwrap(), 1, [1, 13_979, 700], 16);
     large_array::<f64>(gpu, 2, [2, 6, 1 << 19], 4);
 }
