@@ -115,9 +115,11 @@ fn all_variants_are_those_of_the_serving_kernel_and_others() {
 #[test]
 fn variants_are_forced_for_calls_of_the_column_kernel() {
     for (arguments, unforced_launches) in [("--all-variants", 1), ("--fit /dev/null --fit-only plain", 0)] {
-        let text = benchmark(&Vec::from_iter(arguments.split(' ').chain(["f64,3,20,2"])));
+        // The column kernel needs 60 such rows per SM.
+        let arguments = Vec::from_iter(arguments.split(' ').chain(["--check", "f64,60,20,2"]));
+        let text = benchmark_on(("EMULATED_MULTIPROCESSORS", "1"), &arguments);
         assert_eq!(text.matches("columns_64_k2").count(), unforced_launches, "{text}");
-        assert!(text.contains("# checked ours-pairs-nondet-warp f64,3,20,2"), "{text}");
+        assert!(text.contains("# checked ours-pairs-nondet-warp f64,60,20,2"), "{text}");
     }
 }
 

@@ -33,7 +33,7 @@ def kernels(monkeypatch, tmp_path):
         ((3, 40, 9), "float32", 3, ["columns_32_k4"]),
         ((2, 20, 130), "float16", 16, ["columns_16_k16"]),
         ((1, 40_000, 3), "float32", 2, ["columns_32_k2"] * 2),
-        ((300, 32), "float64", 1, ["columns_64_k1"]),
+        ((600, 32), "float64", 1, ["columns_64_k1"]),
     ],
 )
 def test_only_the_column_kernel_runs(kind, kernels, shape, dtype, k, wanted):

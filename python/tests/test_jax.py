@@ -164,7 +164,7 @@ def test_axis(kind, axis):
 
 
 @pytest.mark.parametrize("dtype", ["int8", "bfloat16", "float32", "float64"])
-@pytest.mark.parametrize(("shape", "k", "axis"), [((3, 40, 9, 2), 4, 1), ((64, 33), 2, 0), ((2, 30, 200), 16, -2)])
+@pytest.mark.parametrize(("shape", "k", "axis"), [((3, 40, 9, 2), 4, 1), ((64, 33), 2, 0), ((2, 18, 7700), 16, -2)])
 def test_a_small_k_along_an_inner_axis_is_not_transposed(kind, dtype, shape, k, axis):
     x, wanted = compare(kind, lambda top_k, x: top_k(x, k, axis=axis), keys(shape, dtype))
     text = jax.jit(partial(top_k, k=k, axis=axis)).lower(x).as_text()

@@ -21,6 +21,9 @@ const SECTOR_BYTES: u32 = 32;
 /// Segments are split to fill the GPU only if a thread would otherwise read more keys than this. Splitting
 /// needs a second launch, which takes about as long as a thread needs for this many keys.
 const MAX_KEYS_WITHOUT_SPLIT: u32 = 64;
+/// From about this many segments per SM, a warp for each segment would fill the GPU, so throughput matters
+/// more than latency.
+const MANY_SEGMENTS_PER_SM: u32 = 60;
 
 /// The segments of a call, as far as they determine the launches of the column kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,12 +71,13 @@ impl Columns {
             return self.is_faster_than_transposing(sm_count);
         }
         // The segments are ordinary rows. The sorting network kernel is faster on short rows, but takes
-        // neither masks nor 64-bit keys.
+        // neither masks nor 64-bit keys. A whole warp per row has the lower latency, and wins for few rows.
+        let has_many_rows = self.count / sm_count >= MANY_SEGMENTS_PER_SM;
         match (has_mask, self.key_width.bytes() == 8) {
             (false, false) => false,
-            _ if !self.has_short_lists() => self.len <= 48 && self.count >= 8192,
+            _ if !self.has_short_lists() => has_many_rows && self.len <= 48,
             (true, _) => self.len <= Self::MAX_ROW_LEN,
-            (false, true) => self.len <= 64,
+            (false, true) => has_many_rows && self.len <= 64,
         }
     }
 
@@ -90,9 +94,9 @@ impl Columns {
         match (self.list_len(), self.key_width) {
             (..=4, _) | (_, KeyWidth::W8 | KeyWidth::W16) => true,
             (8, _) => segments_per_sm >= 4 || keys_per_sm >= 60_000,
-            (_, KeyWidth::W32) => segments_per_sm >= 60 || keys_per_sm >= 120_000,
+            (_, KeyWidth::W32) => segments_per_sm >= MANY_SEGMENTS_PER_SM || keys_per_sm >= 120_000,
             // These lists are slower per key than the other kernels, unless the rows are very short.
-            (_, KeyWidth::W64) => segments_per_sm >= 60 && self.len <= 64,
+            (_, KeyWidth::W64) => segments_per_sm >= MANY_SEGMENTS_PER_SM && self.len <= 64,
         }
     }
 

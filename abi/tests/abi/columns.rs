@@ -230,3 +230,11 @@ fn long_lists_of_wide_keys_need_many_columns_or_many_keys() {
         assert_eq!(columns.is_faster(false, 132), is_faster, "{columns:?}");
     }
 }
+
+#[test]
+fn few_rows_of_64_bit_keys_keep_a_warp_each() {
+    let rows = |count| Columns { key_width: KeyWidth::W64, count, adjacent: 1, len: 47, items: 1 };
+    assert!(!rows(4096).is_faster(false, 132));
+    assert!(rows(8192).is_faster(false, 132));
+    assert!(rows(4).is_faster(true, 132), "a mask makes the other kernels slower");
+}

@@ -141,12 +141,12 @@ fn masked<K: TestKey>(mut case: Case<K>, len: usize) -> Case<K> {
     case
 }
 
-/// The kernel takes ordinary rows if they have 64-bit keys or a mask.
+/// The kernel takes ordinary rows if they have a mask, or 64-bit keys and at least 60 rows per SM.
 fn short_rows(runner: &GpuRunner) {
     let one_sm = || runner.with(on_one_sm(runner.gpu()));
     for (seed, (count, len)) in (0..).zip([(600, 5), (300, 32), (1, 64), (40, 64), (70, 23), (70, 23)]) {
         let k = 1 + seed as usize % 4;
-        check(one_sm(), &with_random_options(rows::<f64>(seed, count, len, k)));
+        check(one_sm(), &with_random_options(rows::<f64>(seed, count.max(60), len, k)));
         check(one_sm(), &with_random_options(masked(rows::<f32>(seed, count, len, k), len)));
     }
     for seed in 0..2 {
@@ -160,18 +160,18 @@ fn short_rows(runner: &GpuRunner) {
     }
 }
 
-/// Lists of more than four items need this many rows.
+/// Lists of more than four items need many rows per SM.
 fn many_short_rows(runner: &GpuRunner) {
     for (seed, k) in [(0, 8), (1, 16)] {
-        let gpu = runner.gpu();
+        let gpu = runner.gpu().clone().with_max_multiprocessors(128).unwrap();
         check(runner.with(gpu.clone()), &with_random_options(rows::<u64>(seed, 8192, 20, k)));
-        check(runner.with(gpu.clone()), &with_random_options(masked(rows::<f16>(seed, 8192, 20, k), 20)));
+        check(runner.with(gpu), &with_random_options(masked(rows::<f16>(seed, 8192, 20, k), 20)));
     }
 }
 
 fn ragged_rows(runner: &GpuRunner) {
     const MAX_LEN: usize = 60;
-    for (seed, count) in (0u64..).zip([9, 9, 600, 600]) {
+    for (seed, count) in (0u64..).zip([61, 61, 600, 600]) {
         let mut offsets = vec![3];
         (0..count).for_each(|row| offsets.push(offsets[row] + (row * 7 % (MAX_LEN + 1)) as i128));
         let (elements, max_length) = (offsets[count] as usize, Some(MAX_LEN as i64));
