@@ -123,9 +123,10 @@ impl<'i, 'o, K: Key, M: Memory, S: Argument<'i, M>, O> Request<'i, 'o, K, M, S, 
     /// * For a few long rows of 16-bit or 32-bit keys, `by_magnitude`, `kth_keys` and `better_counts` need no
     ///   copy of the keys if there are no other options and at most 2,048 items are sorted. With other
     ///   options such a call may ask for room for a copy, but it also works without.
-    /// * With `k` up to 4, and up to 16 for many segments, a call along an axis or on interleaved rows reads the
-    ///   keys in place. It supports a mask, `by_magnitude` and `SortedByIndex`. Only if a few long segments are
-    ///   split among blocks does it need the key size plus 4 bytes for each item of each block.
+    /// * With `k` up to 4, a call along an axis or on interleaved rows reads the keys in place. So does one with
+    ///   `k` up to 16, if that is faster for its shape and key type. Such a call supports a mask, `by_magnitude`
+    ///   and `SortedByIndex`. Only if a few long segments are split among blocks does it need the key size plus
+    ///   4 bytes for each item of each block.
     /// * A few segments of up to 512 keys along an axis need no workspace, unless the call uses a mask,
     ///   `always_first`, `always_last`, `skip_negative_infinity`, `kth_keys` or its counts, or `keys_pitch`.
     ///

@@ -216,14 +216,15 @@ def _lower(platform: str, context: Any, operand: Any, *, k: int, is_stable: bool
 
     # XLA can shard a custom call only along its leading dimensions, so a call that may be sharded is transposed.
     outer, length, inner = math.prod(shape[:axis]), shape[axis], math.prod(shape[axis + 1 :])
-    workspace_bytes = _native.xla_column_workspace_bytes(dtype.name, (outer, length, inner), k)
+    is_on_gpu = platform == "cuda"
+    workspace_bytes = _native.xla_column_workspace_bytes(dtype.name, (outer, length, inner), k, is_on_gpu=is_on_gpu)
     # JAX cannot merge the dimensions after `axis` if one has an explicit mesh axis, even with a single device.
     may_be_sharded = _automatic_device_count(context) > 1 or any(context.avals_in[0].sharding.spec[axis + 1 :])
     # On the CPU, transposing first is faster unless many short columns fill the SIMD lanes.
-    is_faster_in_place = platform == "cuda" or (inner >= 16 and length <= 64)
+    is_faster_in_place = is_on_gpu or (inner >= 16 and length <= 64)
     select: Callable[[Any], Any]
     if workspace_bytes is not None and is_faster_in_place and not may_be_sharded:
-        select = partial(_select_columns, k=k, axis=axis, workspace_bytes=workspace_bytes if platform == "cuda" else 0)
+        select = partial(_select_columns, k=k, axis=axis, workspace_bytes=workspace_bytes)
     else:
         select_rows = partial(_top_k_p.bind, k=k, is_stable=is_stable, axis=len(shape) - 1)
         select = partial(_with_axis_last, select_rows, axis=axis)

@@ -30,7 +30,7 @@ def assert_masked_topk(kind, x, k, dim, mask, allowed):
 
 @pytest.mark.parametrize("dtype", ["int8", "float16", "float32", "float64"])
 @pytest.mark.parametrize("largest", [True, False])
-@pytest.mark.parametrize(("shape", "k"), [(SHAPE, 1), (SHAPE, 4), ((2, 20, 130), 16), ((1, 5000, 3), 2)])
+@pytest.mark.parametrize(("shape", "k"), [(SHAPE, 1), (SHAPE, 4), ((4, 20, 130), 16), ((1, 5000, 3), 2)])
 def test_an_inner_dimension(kind, dtype, largest, shape, k):
     x = keys(shape, dtype)
     assert_same(kind, topk(kind.put(x), k, 1, largest), expected(x, k, 1, largest))

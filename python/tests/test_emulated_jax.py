@@ -70,7 +70,7 @@ def test_the_stream_of_xla_gets_the_work_and_nothing_waits(kind, xla, dtype):
 @pytest.mark.parametrize(("shape", "k", "is_split"), [((3, 40, 9), 4, False), ((1, 40_000, 3), 2, True)])
 def test_columns_in_a_graph(kind, xla, shape, k, is_split):
     x, item_shape = keys(shape), (shape[0], k, shape[2])
-    workspace_bytes = _native.xla_column_workspace_bytes("float32", shape, k)
+    workspace_bytes = _native.xla_column_workspace_bytes("float32", shape, k, is_on_gpu=True)
     assert (workspace_bytes > 0) == is_split
     arrays = [emulated.asarray(x), emulated.full(item_shape, 77, "float32"), emulated.full(item_shape, 77, "int32")]
     if is_split:

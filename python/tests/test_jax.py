@@ -180,6 +180,13 @@ def test_few_or_long_columns_are_transposed_only_on_the_cpu(kind, shape):
     assert ("transpose" in text) == (kind.device == "cpu")
 
 
+@pytest.mark.parametrize("dtype", ["float32", "float64"])
+def test_long_lists_for_a_few_hundred_columns_are_transposed_only_on_a_gpu(kind, dtype):
+    x, _ = compare(kind, lambda top_k, x: top_k(x, 16, axis=1), keys((2, 30, 200), dtype))
+    text = jax.jit(partial(top_k, k=16, axis=1)).lower(x).as_text()
+    assert ("transpose" in text) == (kind.device != "cpu")
+
+
 def test_a_large_k_along_an_inner_axis_is_transposed(kind):
     x, _ = compare(kind, lambda top_k, x: top_k(x, 17, axis=1), keys((3, 40, 5)))
     assert "transpose" in jax.jit(partial(top_k, k=17, axis=1)).lower(x).as_text()

@@ -68,7 +68,7 @@ impl Columns {
     /// with `sm_count` SMs. If it is, then it is also faster with fewer SMs.
     pub const fn is_faster(self, has_mask: bool, sm_count: u32) -> bool {
         if self.adjacent > 1 {
-            return self.is_faster_than_transposing(sm_count);
+            return self.is_faster_than_transposing(has_mask, sm_count);
         }
         // The segments are ordinary rows. The sorting network kernel is faster on short rows, but takes
         // neither masks nor 64-bit keys. A whole warp per row has the lower latency, and wins for few rows.
@@ -86,13 +86,15 @@ impl Columns {
     ///
     /// Inserting keys and merging lists both cost more if a list takes more registers. An item with a key of
     /// up to 16 bits takes one register, and wider keys need two or three. Long lists of wide keys therefore
-    /// win only in two cases. With many segments per SM, few threads share each segment, so few lists have to
+    /// win mainly in two cases. With many segments per SM, few threads share each segment, so few lists have to
     /// be merged. With many keys per SM, the saved copy outweighs the merging.
-    const fn is_faster_than_transposing(self, sm_count: u32) -> bool {
+    const fn is_faster_than_transposing(self, has_mask: bool, sm_count: u32) -> bool {
         let segments_per_sm = self.count / sm_count;
         let keys_per_sm = self.count as u64 * self.len as u64 / sm_count as u64;
         match (self.list_len(), self.key_width) {
             (..=4, _) | (_, KeyWidth::W8 | KeyWidth::W16) => true,
+            // A mask makes the copy much slower.
+            (8, _) | (_, KeyWidth::W32) if has_mask => true,
             (8, _) => segments_per_sm >= 4 || keys_per_sm >= 60_000,
             (_, KeyWidth::W32) => segments_per_sm >= MANY_SEGMENTS_PER_SM || keys_per_sm >= 120_000,
             // These lists are slower per key than the other kernels, unless the rows are very short.

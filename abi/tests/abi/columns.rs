@@ -207,7 +207,7 @@ fn a_few_long_columns_fill_the_gpu() {
     }
 }
 
-/// The expected values say which path was faster for an H200.
+/// Pins the rule for an H200 on shapes at which one path clearly wins, or at which the two are level.
 #[test]
 fn long_lists_of_wide_keys_need_many_columns_or_many_keys() {
     use KeyWidth::{W16, W32, W64};
@@ -228,6 +228,9 @@ fn long_lists_of_wide_keys_need_many_columns_or_many_keys() {
     ] {
         let columns = Columns { key_width, count, adjacent: 16, len, items };
         assert_eq!(columns.is_faster(false, 132), is_faster, "{columns:?}");
+        // With a mask, only the longest lists of the widest keys can lose.
+        let is_faster_with_mask = is_faster || (key_width, items) != (W64, 16);
+        assert_eq!(columns.is_faster(true, 132), is_faster_with_mask, "{columns:?}");
     }
 }
 

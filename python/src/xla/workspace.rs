@@ -40,24 +40,34 @@ pub(crate) fn xla_workspace_bytes(dtype: &str, rows: u64, length: u64, k: u64) -
     Ok(planners_for_largest_gpus().filter_map(max_workspace_bytes).max().unwrap_or(0))
 }
 
-/// Returns a workspace size in bytes that is sufficient on every GPU to select `k` items along the middle
-/// axis of an array of this `shape`.
+/// Returns a workspace size in bytes that is sufficient on every GPU, or on the CPU, to select `k` items along
+/// the middle axis of an array of this `shape`.
 ///
-/// Returns `None` unless every GPU would use the column kernel, which reads such an axis in place. The caller
-/// then has XLA transpose the operand, because XLA can fuse that copy with other operations.
+/// Returns `None` if the column kernel, which reads such an axis in place, does not support the call, or if
+/// some GPU would not use it. The caller then has XLA transpose the operand, because XLA can fuse that copy
+/// with other operations.
 #[pyfunction]
-pub(crate) fn xla_column_workspace_bytes(dtype: &str, shape: [u64; 3], k: u32) -> PyResult<Option<u64>> {
+#[pyo3(signature = (dtype, shape, k, *, is_on_gpu))]
+pub(crate) fn xla_column_workspace_bytes(
+    dtype: &str,
+    shape: [u64; 3],
+    k: u32,
+    is_on_gpu: bool,
+) -> PyResult<Option<u64>> {
     let (key_width, [outer, length, inner]) = (parse_key_type(dtype)?.width(), shape);
     let is_supported = outer > 0
         && inner > 1
         && (1..=length.min(ColumnParams::MAX_K.into())).contains(&k.into())
         && outer.saturating_mul(inner).max(length) <= i32::MAX as u64
         && inner * u64::from(key_width.bytes()) <= Columns::MAX_STRIDE_BYTES;
-    // These numbers can overflow only for an unsupported call, for which they are not used.
-    let (count, adjacent) = (outer.wrapping_mul(inner) as u32, inner as u32);
+    if !is_supported || !is_on_gpu {
+        // The CPU engine needs no workspace.
+        return Ok(is_supported.then_some(0));
+    }
+    let (count, adjacent) = ((outer * inner) as u32, inner as u32);
     let columns = Columns { key_width, count, adjacent, len: length as u32, items: k };
     let has_mask = false;
-    if !is_supported || !columns.is_faster(has_mask, MAX_SM_COUNT) {
+    if !columns.is_faster(has_mask, MAX_SM_COUNT) {
         return Ok(None);
     }
     // Take the maximum over every number of SMs that a call may use.
