@@ -222,7 +222,7 @@ fn narrow_keys_in_parts(runner: &GpuRunner) {
 fn wide_keys_in_parts(runner: &GpuRunner) {
     let sharing = Sharing::SeveralBlocks;
     check_shared(runner, sharing, &with_random_options(along_axis::<f32>(0, [1, 40_001, 3], 16)));
-    check_shared(runner, sharing, &with_random_options(along_axis::<f64>(1, [1, 5601, 5], 7)));
+    check_shared(runner, sharing, &with_random_options(along_axis::<f64>(1, [1, 5601, 4], 7)));
     check_shared(runner, sharing, &with_random_options(along_axis::<i32>(2, [1, 5601, 5], 8)));
 }
 
